@@ -32,7 +32,7 @@ _PRIVATE_FILE: Final = 0o600
 
 class FolderStore:
     def __init__(self, path: str, *, is_private: bool = False) -> None:
-        """With `is_private`, only their owner can read new files and folders. `create` always makes a private file."""
+        """With `is_private`, only their owner can read new files and folders. A secret file is always private."""
         self._root = Path(path).absolute()
         self._file_mode = _PRIVATE_FILE if is_private else 0o644
         self._folder_mode = 0o700 if is_private else 0o777
@@ -57,10 +57,10 @@ class FolderStore:
     async def put(self, key: str, data: Buffer) -> None:
         await self._run("write", key, lambda: self._write(key, data, mode=self._file_mode, publish=Path.replace))
 
-    async def create(self, key: str, data: Buffer) -> bool:
+    async def create(self, key: str, data: Buffer, *, is_secret: bool = True) -> bool:
         def create() -> bool:
             try:
-                self._write(key, data, mode=_PRIVATE_FILE, publish=_link)
+                self._write(key, data, mode=_PRIVATE_FILE if is_secret else self._file_mode, publish=_link)
             except FileExistsError:
                 return (self._root / key).read_bytes() == data
             return True

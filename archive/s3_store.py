@@ -159,7 +159,7 @@ class S3Store:
     async def put(self, key: str, data: Buffer) -> None:
         await self._request("write", key, lambda: self._write(key, data, "overwrite"))
 
-    async def create(self, key: str, data: Buffer) -> bool:
+    async def create(self, key: str, data: Buffer, *, is_secret: bool = True) -> bool:  # noqa: ARG002 - as in `Store`
         is_created = await self._request("write", key, lambda: self._write(key, data, "create"))
         # A retry finds the key taken if an earlier attempt stored the file and its answer was lost.
         return is_created or await self.read(key) == data

@@ -56,11 +56,11 @@ class Store(Protocol):
         """Write a file durably, either whole or not at all. It replaces any file with the same key."""
         ...
 
-    async def create(self, key: str, data: Buffer) -> bool:
+    async def create(self, key: str, data: Buffer, *, is_secret: bool = True) -> bool:
         """Write a file as `put` does, but only if the key is free.
 
         Return False if the key already has other content, and True if it has the same content. In a folder, only the
-        user who owns the file may read it.
+        user who owns the file may read it, if it `is_secret`.
         """
         ...
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final, Self
 from cli.backups.group_requests import group_text, offsets_at_once
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.consuming.consumer import RecreatedFailure
+from cli.records.consuming.topic_drain import Position
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import count
 from kraft_log.core.protocol.error_codes import GROUP_NOT_FOUND, INSTANCE_EXISTS, INSTANCE_NOT_FOUND
@@ -39,7 +40,8 @@ class DrainedGroup:
     def __init__(self, client: HttpClient, group_id: str, topic: str, topic_id: str | None) -> None:
         self.name = group_text(group_id)
         self.offsets: dict[int, int] = {}
-        """The committed offset of each partition that has one."""
+        """The committed offset of each partition that had one when the lock was taken."""
+        self._sent: dict[int, int] = {}
         self._client = client
         self._api = client.api.using(patient=True)
         self._group_id = group_id
@@ -72,19 +74,30 @@ class DrainedGroup:
         with suppress(Failure):  # the lock expires anyway
             self._client.request(call, timeout_s=REQUEST_S)
 
+    def begin(self, positions: Mapping[int, Position]) -> None:
+        """Commit the positions of the partitions in which the group has no offset.
+
+        That fixes where a new group starts, and shows before any output whether it accepts commits.
+        """
+        new = positions.keys() - self.offsets.keys()
+        self.commit({partition: positions[partition].offset for partition in sorted(new)})
+
     def commit(self, offsets: Mapping[int, int]) -> None:
-        """Commit those of the offsets that differ from the group's, unless the topic was recreated (S17)."""
+        """Commit the offsets, unless the topic was recreated (S17).
+
+        Each run commits an unchanged offset once, because the offsets of a group without members may expire by age.
+        """
         changed: list[OffsetToCommit] = [
             {"topic_name": self._topic, "partition_id": partition, "offset": offset}
             for partition, offset in offsets.items()
-            if self.offsets.get(partition) != offset
+            if self._sent.get(partition) != offset
         ]
         at_once = offsets_at_once(self._group_id)
         for start in range(0, len(changed), at_once):
             if self._api.get_topic(self._topic)["topic_id"] != self._topic_id:
                 raise RecreatedFailure(self._topic)
             self._api.commit_consumer_group_offsets(self._group_id, {"offsets": changed[start : start + at_once]})
-        self.offsets.update(offsets)
+        self._sent.update(offsets)
 
     def _read_group(self) -> None:
         try:

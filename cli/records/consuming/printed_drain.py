@@ -27,9 +27,10 @@ def print_drain(reading: Reading, group_id: str, printer: Printer) -> None:
             topic_id = reading.client.api.get_topic(topic)["topic_id"]
             group = locks.enter_context(DrainedGroup(reading.client, group_id, topic, topic_id))
             stored = {partition: Position(offset) for partition, offset in group.offsets.items()}
-            drain = TopicDrain(reading, topic, topic_id, stored, advice="move the group with kraft group seek")
-            # This fixes where a new group starts, and shows before any output whether the group accepts commits.
-            group.commit({partition: position.offset for partition, position in drain.positions.items()})
+            drain = TopicDrain(
+                reading, topic, topic_id, stored, has_begun=bool(stored), advice="move the group with kraft group seek"
+            )
+            group.begin(drain.positions)
             drains[drain] = group
         try:
             with printer.printing():

@@ -4,7 +4,10 @@ So they cost the node nothing, and a group or an export moves past the records t
 was written with a schema is searched as its JSON, also if it is printed as it is stored. A node decodes it for that.
 """
 
+from collections import Counter
 from collections.abc import Callable
+from itertools import compress
+from operator import not_
 from typing import Final
 
 import click
@@ -14,7 +17,7 @@ from broker.search.record_filter import Criteria, RecordFilter
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.consuming.decoded_records import DecodedRecords
 from cli.records.consuming.point_offsets import is_unreadable_offset
-from cli.records.outputs.record_format import ConsumedRecords
+from cli.records.outputs.record_format import ConsumedRecords, JsonBytes
 from cli.terminal.failure import Failure
 from kraft_log.core.requests.session import CALLS
 from schemas.framing import frame_of
@@ -35,6 +38,9 @@ class RecordSearch:
             self._filter = RecordFilter(criteria)
         except CriterionError as error:
             raise click.UsageError(f"{_OPTIONS[error.parameter]} {error.problem}.") from None
+        self.untested_counts = Counter[str]()
+        """By topic, how many records were left out whose key or field had to be decoded for the test, and was not."""
+        self._criteria = criteria
         self._client = client
         self._decoded = DecodedRecords(notice)
         self._searches_keys = (criteria.contains, criteria.key) != (None, None)
@@ -53,13 +59,20 @@ class RecordSearch:
             are_wanted += (
                 map(self._filter.matches, some) if self._filter.may_match(_joined(some)) else [False] * len(some)
             )
+        if (self._criteria.key, self._criteria.json) != (None, None):
+            left_out = compress(searched, map(not_, are_wanted))
+            self.untested_counts[records.topic] += sum(map(self._is_untested, left_out))
         return records.select(are_wanted)
 
-    def _has_schema(self, record: Record) -> bool:
-        _, _, key, value, headers = record
-        if self._searches_values and value is not None and frame_of(value, headers, is_key=False) is not None:
+    def _is_untested(self, record: Record) -> bool:
+        if self._criteria.json is not None and _is_encoded(record.value, record, is_key=False):
             return True
-        return self._searches_keys and key is not None and frame_of(key, headers, is_key=True) is not None
+        return self._criteria.key is not None and _is_encoded(record.key, record, is_key=True)
+
+    def _has_schema(self, record: Record) -> bool:
+        if self._searches_values and _is_encoded(record.value, record, is_key=False):
+            return True
+        return self._searches_keys and _is_encoded(record.key, record, is_key=True)
 
     def _as_json(self, records: ConsumedRecords, record: Record) -> Record:
         """Return one of `records` as a node decodes it, or unchanged if the topic no longer has it."""
@@ -89,6 +102,13 @@ class RecordSearch:
             ) from None
         page = self._decoded.parse(topic, partition, self._decoded.document(answer.body)["records"])
         self._page = {(topic, partition, record.offset, record.timestamp_ms): record for record in _rows(page)}
+
+
+def _is_encoded(content: bytes | None, record: Record, *, is_key: bool) -> bool:
+    """Return whether the record's key or value names a schema, and is not decoded."""
+    if content is None or isinstance(content, JsonBytes):
+        return False
+    return frame_of(content, record.headers, is_key=is_key) is not None
 
 
 def _joined(records: list[Record]) -> bytes:

@@ -31,6 +31,8 @@ class Position(Struct, frozen=True, array_like=True):
     offset: int
     last_record: tuple[int, int] | None = None
     """The offset and timestamp of the last record that was read. Another record there shows a log loss."""
+    has_diverged: bool = False
+    """Whether a run has seen a log loss. Only the last record, at its offset, then shows that this was a mistake."""
 
 
 class _UnreadableError(Exception):
@@ -41,13 +43,26 @@ class TopicDrain:
     """One run over one topic."""
 
     def __init__(
-        self, reading: Reading, topic: str, topic_id: str | None, stored: Mapping[int, Position], *, advice: str
+        self,
+        reading: Reading,
+        topic: str,
+        topic_id: str | None,
+        stored: Mapping[int, Position],
+        *,
+        has_begun: bool,
+        advice: str,
     ) -> None:
-        """Look up the partitions' ends. `advice` says what to do if a position does not fit its partition's log."""
+        """Look up the partitions' ends.
+
+        `has_begun` is false for the first run, to which alone the start of `-o` applies. `advice` says what to do if a
+        position does not fit its partition's log.
+        """
         self.topic = topic
         self.positions = dict(stored)
         self.reached: dict[int, int] = {}
         """The offsets of the positions that this run has checked against their partitions, and so may commit."""
+        self.earlier_losses: Sequence[str] = ()
+        """The `losses` of a run that has ended before it could report them."""
         self._reading = reading
         self._advice = advice
         self._unreadable: dict[int, str] = {}
@@ -55,8 +70,9 @@ class TopicDrain:
         self._patience_s = reading.client.timeout_s
         """How much longer the run may wait for partitions that can't be read, for all of them together."""
         span = reading.span or Span(START)
+        selects_by_time = span.until is not None and span.until.kind == "timestamp"
         # A partition that was added since the first run has only new records.
-        start = START if stored and span.start.kind == "end" else span.start
+        start = START if has_begun and not selects_by_time else span.start
         self._consumer = TopicConsumer(
             reading.client,
             topic,
@@ -72,6 +88,11 @@ class TopicDrain:
         self.partitions = self._consumer.partitions
         for partition, extent in self._consumer.extents.items():
             self.positions.setdefault(partition, Position(extent.start))
+
+    def partitions_beyond_end(self) -> list[int]:
+        """Return the partitions that are known to end before their positions."""
+        extents = self._consumer.extents.items()
+        return [partition for partition, extent in extents if self.positions[partition].offset > extent.log_end_offset]
 
     def read(self, partition: int, max_records: int | None = None) -> Iterator[ConsumedRecords]:
         """Yield the partition's wanted records up to its end, or as far as it can be read. No result is empty."""
@@ -116,16 +137,19 @@ class TopicDrain:
         """Return False if the partition has lost records before its position, so that new records get their offsets."""
         extent = self._consumer.extents[partition]
         position = self.positions.setdefault(partition, Position(extent.start))
-        if position.offset == extent.log_end_offset:
+        if position.offset == extent.log_end_offset and not position.has_diverged:
             return True  # there is nothing to read, so an idle partition costs no request
         if position.offset > extent.log_end_offset:
             self._diverged[partition] = f"it ends at offset {extent.log_end_offset}, before offset {position.offset}"
-        elif position.last_record is not None and self._is_replaced(partition, *position.last_record):
-            self._diverged[partition] = f"its record at offset {position.last_record[0]} was lost and replaced"
+        else:
+            is_there = None if position.last_record is None else self._has_record(partition, *position.last_record)
+            if is_there is False or (is_there is None and position.has_diverged):
+                self._diverged[partition] = "it has lost records before that offset"
+        self.positions[partition] = structs.replace(position, has_diverged=partition in self._diverged)
         return partition not in self._diverged
 
-    def _is_replaced(self, partition: int, offset: int, timestamp_ms: int) -> bool:
-        """Return whether the partition has another record at this offset. A record that is gone shows nothing."""
+    def _has_record(self, partition: int, offset: int, timestamp_ms: int) -> bool | None:
+        """Return whether the record at this offset has this timestamp, or None if no record is there any more."""
         try:
             page = self._reading.client.api.using(patient=True).fetch_records(
                 self.topic,
@@ -138,8 +162,9 @@ class TopicDrain:
         except RequestFailure as failure:
             if not is_unreadable_offset(failure):
                 raise
-            return False
-        return any(record["offset"] == offset and record["timestamp"] != timestamp_ms for record in page["records"])
+            return None
+        found = (record for record in page["records"] if record["offset"] == offset)
+        return next((record["timestamp"] == timestamp_ms for record in found), None)
 
     def _read_to_end(self, partition: int, max_records: int | None) -> Iterator[ConsumedRecords]:
         consumer = self._consumer
@@ -174,9 +199,19 @@ class TopicDrain:
         time.sleep(UNREADABLE_PAUSE_S)
         self._patience_s -= time.monotonic() - began_s
 
+    def losses(self) -> list[str]:
+        """Return a clause for each kind of record that the positions have passed for good, without a test or a read."""
+        clauses = [*self.earlier_losses, *self._consumer.skipped.summaries(self.topic)]
+        search = self._reading.search
+        if search is not None and (untested_count := search.untested_counts[self.topic]):
+            clauses.append(
+                f"the filters left out {count(untested_count, 'record')} of {self.topic} that did not decode"
+            )
+        return clauses
+
     def lacks(self) -> list[str]:
         """Return a clause for each thing that this run has left out."""
-        clauses = self._consumer.skipped.summaries(self.topic)
+        clauses = self.losses()
         if self._diverged:
             clauses.append(f"left out {self._partitions_text(self._diverged)}: {self._advice}")
         if self._unreadable:

@@ -4,11 +4,14 @@ The group decides only where a new folder begins. From then on it follows the fo
 exported. Invariant (X1): the group commits a position only after the folder has it.
 """
 
+import os
 import time
 from collections.abc import Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, redirect_stdout
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+import click
 from msgspec import structs
 
 from archive.store import Store, StoreError
@@ -19,7 +22,6 @@ from cli.records.consuming.topic_drain import Position, TopicDrain, report_lacks
 from cli.records.exporting.export_files import FileFormat, Stretch, size_of
 from cli.records.exporting.export_folder import ExportFolder, ExportState, file_name
 from cli.terminal.failure import ExitCode, Failure
-from cli.terminal.offsets import START, Span
 from cli.terminal.rendering import count
 
 if TYPE_CHECKING:
@@ -49,12 +51,19 @@ def export_topics(reading: Reading, group_id: str | None, destination: Destinati
         store = open_store(store_url(destination.url_text), is_private=False)
     except StoreError as error:
         raise Failure(str(error)) from None
-    described = [reading.client.api.get_topic(topic) for topic in reading.topics]
-    with ExitStack() as locks:
+    # A command ends with 0 when the reader of its stdout leaves, but an export prints nothing there, and must go on.
+    with Path(os.devnull).open("w") as nowhere, redirect_stdout(nowhere), ExitStack() as locks:
+        described = [reading.client.api.get_topic(topic) for topic in reading.topics]
         exports = [_TopicExport(reading, topic, group_id, store, destination, locks=locks) for topic in described]
         for export in exports:
             export.run()
-    report_lacks([export.drain for export in exports], reading.notice, rest="exported")
+        try:
+            report_lacks([export.drain for export in exports], reading.notice, rest="exported")
+        except Failure as failure:
+            click.echo(f"kraft: {failure.message}", err=True)
+            for export in exports:
+                export.forget_losses()
+            raise Failure("", failure.exit_code) from None
 
 
 class _TopicExport:
@@ -82,12 +91,17 @@ class _TopicExport:
         # Some file systems have one folder for names that differ only in their case.
         settings = {"the topic": name, **destination.settings}
         self._state = ExportState(topic["cluster_id"], str(topic_id), settings, positions={})
-        advice = REUSED_OFFSETS
-        if self._folder.state is None:
-            advice = "move the group with kraft group seek"
-        elif self._folder.state.topic_id != topic_id:
-            reading = reading._replace(span=Span(START, reading.span and reading.span.until))
-        self.drain = TopicDrain(reading, name, topic_id, self._stored_positions(), advice=advice)
+        stored = self._folder.state
+        positions = self._stored_positions()
+        has_begun = stored is not None or bool(positions)
+        self.drain = TopicDrain(reading, name, topic_id, positions, has_begun=has_begun, advice=REUSED_OFFSETS)
+        if stored is not None:
+            self.drain.earlier_losses = stored.losses
+        elif beyond := self.drain.partitions_beyond_end():  # the folder would keep that position
+            raise Failure(
+                f"the group is beyond the end of {name} partition {beyond[0]}: move it with kraft group seek",
+                ExitCode.CONFLICT,
+            )
         self._files_count = 0
         self._step_bytes = 0
         self._step_began_s = time.monotonic()
@@ -139,13 +153,16 @@ class _TopicExport:
 
     def run(self) -> None:
         if self._group is not None:
-            # This shows before any file whether the group accepts commits.
-            starts = {partition: position.offset for partition, position in self.drain.positions.items()}
-            self._group.commit(starts | self._group.offsets)
+            self._group.begin(self.drain.positions)
         records_count = sum(map(self._export_partition, self.drain.partitions))
         self._save()
         files = f" in {count(self._files_count, 'file')}" if records_count else ""
         self._notice(f"Exported {count(records_count, 'record')}{files} to {self._folder.url}")
+
+    def forget_losses(self) -> None:
+        """Note in the folder that the losses were reported, so that the next run does not report them again."""
+        assert self._folder.state is not None, "the run has saved one"
+        self._folder.save(structs.replace(self._folder.state, losses=()))
 
     def _export_partition(self, partition: int) -> int:
         """Stage or save all records of a partition, and return their number."""
@@ -176,7 +193,9 @@ class _TopicExport:
 
     def _save(self) -> None:
         """Save a step of the folder, and then commit it. All records that the drain has yielded must be staged."""
-        self._folder.save(structs.replace(self._state, positions=dict(self.drain.positions)))
+        self._folder.save(
+            structs.replace(self._state, positions=dict(self.drain.positions), losses=tuple(self.drain.losses()))
+        )
         if self._group is not None:
             self._group.commit(self.drain.reached)
         self._step_bytes = 0

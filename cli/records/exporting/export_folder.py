@@ -52,6 +52,8 @@ class ExportState(msgspec.Struct, frozen=True):
     settings: dict[str, str]
     """The options that decide which records the files have, and in which form."""
     positions: dict[int, Position]
+    losses: tuple[str, ...] = ()
+    """What the positions have passed without exporting it, until a run has reported that."""
 
 
 class _Step(msgspec.Struct):
@@ -143,7 +145,9 @@ class ExportFolder:
 
     async def _save(self, state: ExportState) -> None:
         number = self._number + 1
-        if not await self._store.create(self._state_key(number), encode_frame(_KIND, _Step(state, self._staged))):
+        if not await self._store.create(
+            self._state_key(number), encode_frame(_KIND, _Step(state, self._staged)), is_secret=False
+        ):
             raise self._other_run()
         present = await self._numbered_files()
         if _newest_state(present) != number:

@@ -1,8 +1,11 @@
 """What the tests of exports share: destinations as their readers see them, and writes to the topic `t`."""
 
 import json
+from pathlib import Path
 
 from tests.cli.backups.sites import records
+
+PROJECT = Path(__file__).parents[3]
 
 
 class Lake:

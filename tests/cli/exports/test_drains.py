@@ -79,3 +79,10 @@ async def test_a_group_with_members_is_refused_before_any_record(site, kraft):
         await consumer.poll(30)
         ended = await kraft(site, *DRAIN, code=4)
     assert (ended.out, "group g has 1 member" in ended.err) == ("", True)
+
+
+@pytest.mark.long
+async def test_a_drain_renews_an_unchanged_offset_so_that_it_does_not_expire(site, kraft):
+    await site.commit("g", 0, metadata="old")
+    await kraft(site, *DRAIN)
+    assert (await site.offsets())["g", "t", 0][:2] == (0, "")

@@ -4,7 +4,6 @@ import asyncio
 import itertools
 import signal
 import sys
-from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -16,10 +15,8 @@ from cli.records.consuming import drained_group
 from cli.records.consuming.drained_group import DrainedGroup
 from cli.records.exporting import export, export_folder
 from cli.records.exporting.export_folder import ExportFolder
-from tests.cli.exports.lakes import committed, interrupt, rows, trim, write
+from tests.cli.exports.lakes import PROJECT, committed, interrupt, rows, trim, write
 from tests.real_syncs import RealSyncs
-
-PROJECT = Path(__file__).parents[3]
 
 
 class PausedStores:
@@ -80,6 +77,7 @@ async def test_x1_duckdb_counts_each_offset_once_after_a_kill_at_any_step(site, 
 async def test_x1_a_run_that_stalls_at_any_request_adds_nothing_twice(site, kraft, new_lake, monkeypatch):
     """Two later runs overtake it, so the number of its next state is free again. A reader takes their files away."""
     monkeypatch.setattr(export_folder, "fcntl", Mock(LOCK_EX=0, LOCK_NB=0))  # as between two machines
+    monkeypatch.setattr(DrainedGroup, "_try_lock", lambda _: True)  # as when the stalled run's lock has expired
     stores = PausedStores(monkeypatch)
     loop = asyncio.get_running_loop()
     await write(site, 1, 1)
@@ -88,7 +86,7 @@ async def test_x1_a_run_that_stalls_at_any_request_adds_nothing_twice(site, kraf
     def overtake():
         for _ in range(2):
             asyncio.run_coroutine_threadsafe(write(site, 1, 0), loop).result()
-            assert run([*lake.export(None), "-q", "-b", site.servers]) == 0
+            assert run([*lake.export(f"g{step}"), "-q", "-b", site.servers]) == 0
         taken.extend(lake.rows())
         lake.remove_files()
 
@@ -97,11 +95,12 @@ async def test_x1_a_run_that_stalls_at_any_request_adds_nothing_twice(site, kraf
         lake = new_lake(f"lake{step}")
         taken.clear()
         stores.at = step
-        code = await asyncio.to_thread(run, [*lake.export(None), "-q", "-b", site.servers])
+        code = await asyncio.to_thread(run, [*lake.export(f"g{step}"), "-q", "-b", site.servers])
         if stores.at is not None:
             break
         assert code in (0, 4, 5)  # 5 if the reader has taken a file before the run has checked its copy
-        await kraft(site, *lake.export(None))
+        await kraft(site, *lake.export(f"g{step}"))
+        assert await committed(site, f"g{step}") == {0: 1 + 2 * step, 1: 1}
         assert sorted(taken + lake.rows()) == rows(1 + 2 * step, 1), step
     assert step > 10
 
@@ -154,7 +153,7 @@ async def test_a_second_run_is_refused_while_the_first_writes(site, kraft, new_l
     assert (codes, lake.rows()) == ([4] * len(others), rows(3, 2))
 
 
-@pytest.mark.ci
+@pytest.mark.long
 async def test_a_run_costs_the_same_however_many_files_exist(site, kraft, bucket, monkeypatch):
     monkeypatch.setattr(export, "FILE_BYTES", 1)
     monkeypatch.setattr("cli.records.consuming.consumer.POLL_RECORDS", 1)

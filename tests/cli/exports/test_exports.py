@@ -3,14 +3,16 @@
 import asyncio
 import csv
 import json
+import os
 import shutil
+import sys
 
 import pytest
 
 from cli.records.exporting.export import _TopicExport
 from cli.records.exporting.export_folder import ExportFolder
 from tests.cli.backups.sites import records, running_site, truncate
-from tests.cli.exports.lakes import FolderLake, committed, interrupt, rows, trim, write
+from tests.cli.exports.lakes import PROJECT, FolderLake, committed, interrupt, rows, trim, write
 from tests.waiting import until
 
 
@@ -22,6 +24,7 @@ async def test_each_run_adds_files_for_the_new_records_and_commits(site, kraft, 
     before = folder.all_files()
     assert (await kraft(site, *folder.export())).err == f"Exported 0 records to {folder.path}\n"
     assert folder.all_files() == before
+    assert len({path.stat().st_mode for path in folder.path.rglob("*.*")}) == 1, "the state is as readable as the files"
     topic_id = (await site.http("GET", "/topics/t"))["topic_id"]
     firsts = [(0, 0), (0, 3), (1, 0)]
     assert sorted(folder.files()) == [f"part-{topic_id}-{partition}-{first:020}.ndjson" for partition, first in firsts]
@@ -69,7 +72,7 @@ async def test_x1_a_group_that_is_reset_deleted_or_replaced_repeats_nothing(site
     assert (folder.rows(), await committed(site)) == (rows(7, 1), {0: 7, 1: 1})
 
 
-@pytest.mark.ci
+@pytest.mark.long
 async def test_a_group_that_is_ahead_of_the_folder_is_refused_until_the_advice_is_followed(
     site, kraft, folder, tmp_path
 ):
@@ -86,7 +89,17 @@ async def test_a_group_that_is_ahead_of_the_folder_is_refused_until_the_advice_i
     assert folder.rows() == rows(4, 1)
 
 
-@pytest.mark.ci
+@pytest.mark.long
+async def test_a_new_folder_does_not_begin_beyond_the_end(site, kraft, folder):
+    await write(site, 2)
+    await site.commit("g", 9)
+    assert "beyond the end of t partition 0" in (await kraft(site, *folder.export(), code=4)).err
+    await site.commit("g", 1)
+    await kraft(site, *folder.export())
+    assert folder.rows() == rows([1])
+
+
+@pytest.mark.long
 async def test_a_folder_refuses_another_cluster_format_or_filter(site, target, kraft, folder):
     await target.create("t", 2)
     await write(site, 1)
@@ -104,7 +117,7 @@ async def test_a_folder_refuses_another_cluster_format_or_filter(site, target, k
     assert folder.all_files() == before
 
 
-@pytest.mark.ci
+@pytest.mark.long
 async def test_x1_a_state_that_is_damaged_missing_or_old_replaces_no_file(site, kraft, folder):
     await write(site, 1)
     await kraft(site, *folder.export(None))
@@ -127,9 +140,10 @@ async def test_x1_a_state_that_is_damaged_missing_or_old_replaces_no_file(site, 
 
 
 @pytest.mark.ci
-async def test_added_partitions_and_a_recreated_topic_begin_at_their_start(site, kraft, folder):
-    await write(site, 2, 1)
-    arguments = (*folder.export(), "-o", "end")
+@pytest.mark.parametrize(("group", "start"), [("g", "end"), (None, "2")])
+async def test_added_partitions_and_a_recreated_topic_begin_at_their_start(site, kraft, folder, group, start):
+    await write(site, 2, 2)
+    arguments = (*folder.export(group), "-o", start)
     await kraft(site, *arguments)
     await kraft(site, "topic", "add-partitions", "t", "-p", "3")
     await site.cluster.led("t", 3)
@@ -140,7 +154,7 @@ async def test_added_partitions_and_a_recreated_topic_begin_at_their_start(site,
     await site.create("t", 1)
     await write(site, 4)
     assert "deleted and recreated" in (await kraft(site, *arguments)).err
-    assert (folder.rows(), await committed(site)) == (sorted(rows([2], [], 2) + rows(4)), {0: 4})
+    assert (folder.rows(), await committed(site)) == (sorted(rows([2], [], 2) + rows(4)), {0: 4} if group else {})
 
 
 @pytest.mark.ci
@@ -173,6 +187,29 @@ async def test_records_that_were_deleted_before_their_export_are_reported_once(s
 
 
 @pytest.mark.ci
+async def test_x1_a_loss_that_a_dead_run_has_passed_is_reported_by_the_next(site, kraft, folder, monkeypatch):
+    await kraft(site, *folder.export())
+    await write(site, 3)
+    await trim(site, 2)
+    with monkeypatch.context() as patch:
+        patch.setattr(ExportFolder, "_publish", interrupt)
+        await kraft(site, *folder.export(), code=130)
+    assert "2 records of t were deleted" in (await kraft(site, *folder.export(), code=1)).err
+    await kraft(site, *folder.export())
+
+
+@pytest.mark.long
+async def test_an_export_finishes_although_nobody_reads_its_stdout(site, folder):
+    await write(site, 1, 1)
+    reader, writer = os.pipe()
+    os.close(reader)
+    command = (sys.executable, "-m", "tests.cli.exports.killed_run", "0", *folder.export(), "-b", site.servers)
+    process = await asyncio.create_subprocess_exec(*command, cwd=PROJECT, stdout=writer)
+    os.close(writer)
+    assert (await process.wait(), folder.rows()) == (0, rows(1, 1))
+
+
+@pytest.mark.long
 async def test_a_range_of_time_and_chosen_partitions_are_exported_without_a_group(site, kraft, folder):
     now_ms = records(b"")[0][3]
     for partition in (0, 1):
@@ -185,7 +222,9 @@ async def test_a_range_of_time_and_chosen_partitions_are_exported_without_a_grou
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("new_count", "problem"), [(1, "ends at offset 3"), (5, "offset 4 was lost and replaced")])
+@pytest.mark.parametrize(
+    ("new_count", "problem"), [(1, "ends at offset 3"), (5, "has lost records before that offset")]
+)
 async def test_x1_a_partition_that_reuses_offsets_continues_only_in_a_new_folder(
     site, kraft, folder, tmp_path, new_count, problem
 ):
@@ -200,9 +239,12 @@ async def test_x1_a_partition_that_reuses_offsets_continues_only_in_a_new_folder
     other = FolderLake(tmp_path / "other")
     await kraft(site, *other.export())
     assert other.rows() == rows(range(2, 2 + new_count))
+    await write(site, 5)
+    await trim(site, 5)  # no record shows the loss any more
+    assert "has lost records before" in (await kraft(site, *folder.export(None), code=1)).err
 
 
-@pytest.mark.ci
+@pytest.mark.long
 async def test_x1_compaction_behind_a_dead_run_repeats_and_hides_nothing(source, kraft, folder, monkeypatch):
     await source.create("t", cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")
     for key in (b"a", b"b"):
@@ -252,7 +294,7 @@ async def test_an_offline_partition_is_named_and_left_for_the_next_run(
         assert folder.rows() == rows(3, 3, 3)
 
 
-@pytest.mark.ci
+@pytest.mark.long
 async def test_a_bucket_without_conditional_writes_and_a_missing_parent_are_refused(site, kraft, bucket, tmp_path):
     await write(site, 1)
     bucket.ignores_conditions = True

@@ -39,6 +39,15 @@ async def orders(site):
 @pytest.mark.sampled(2)
 async def test_only_matching_records_are_printed(orders, kraft, options, offsets):
     assert (await kraft(orders, "consume", "t", "--from-beginning", "-f", "%o", *options.split())).out == offsets
+    names = {"--field": "json", "-n": "max_records", "--ignore-case": "ignore_case"}
+    words = options.replace("--ignore-case", "--ignore-case true").split()
+    query = {names.get(name, name[2:]): value for name, value in zip(words[::2], words[1::2], strict=True)}
+    query |= {"offset": "earliest", "timeout": 0, "search_decoded": "true"}
+    lines = await orders.http(
+        "GET", "/topics/t/records:stream", params=query, headers={"Accept": "application/x-ndjson"}
+    )
+    events = [json.loads(line) for line in lines.splitlines() if line]
+    assert "".join(str(event["offset"]) for event in events if "offset" in event) == offsets
 
 
 async def test_a_condition_that_is_not_understood_is_refused_by_its_option(source, kraft):
@@ -70,3 +79,10 @@ async def test_a_value_with_a_schema_is_searched_as_json_even_if_it_is_not_print
     arguments = ("consume", "t", "--from-beginning", "--field", "total>10")
     assert (await kraft(site, *arguments, "-f", "%o:%V")).out == "1:6"
     assert json.loads((await kraft(site, *arguments, "--decode")).out) == {"total": 50}
+
+
+@pytest.mark.ci
+async def test_x1_an_export_fails_if_its_filter_could_not_decode_a_record(site, kraft, folder):
+    await site.write([(None, value, [], -1) for value in (b"\0\0\0\0\7x", b'{"total": 1}', b'{"total": 11}')])
+    ended = await kraft(site, *folder.export(), "--field", "total>10", "-q", code=1)
+    assert ("left out 1 record of t that did not decode" in ended.err, folder.rows()) == (True, rows([2]))
