@@ -8,6 +8,7 @@ from broker.controller.producer_ids import ProducerIds
 from broker.groups.all_offsets import ListAllOffsets, list_coordinated_offsets
 from broker.groups.expiry_watch import ExpiryWatch
 from broker.groups.host import GroupHost
+from broker.groups.lag.watch import StandstillWatch
 from broker.groups.leaves import Leaves
 from broker.groups.log_loss_watch import LogLossWatch
 from broker.groups.retention_watch import OvertakenGroups, StartAnnouncer
@@ -43,6 +44,7 @@ class Coordinators:
         self.log_loss_watch = LogLossWatch(node, self.groups, self.calls)
         self.start_announcer = StartAnnouncer(node, self.calls)
         self.overtaken_groups = OvertakenGroups(node, self.groups, self.calls)
+        self.standstill_watch = StandstillWatch(node, self.groups, self.calls)
         self.transactions = TransactionHost(node, node.config.transactions, self.calls, self.producer_ids)
         self.participant = Participant(node, self.transactions, self.groups, self.calls)
         self.transaction_search = TransactionSearch(node, self.transactions, self.calls, authorizer)

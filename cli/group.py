@@ -153,11 +153,16 @@ _OFFSET_COLUMNS: Final[Columns[ConsumerLagData]] = (
     Column("CURRENT-OFFSET", lambda row: row["current_offset"]),
     Column("LOG-END-OFFSET", lambda row: row["log_end_offset"]),
     Column("LAG", lambda row: row["lag"]),
+    Column("OLDEST", lambda row: age(row.get("oldest_age_ms"))),
+    Column("STALLED", lambda row: age(row.get("stalled_ms"))),
     Column("CONSUMER-ID", lambda row: row["consumer_id"], spare=1),
     Column("HOST", lambda row: row["host"], spare=1),
     Column("CLIENT-ID", lambda row: row["client_id"], spare=1),
     Column("INSTANCE-ID", lambda row: row["instance_id"], wide=True),
 )
+_KAFKA_OFFSET_COLUMNS: Final = [column for column in _OFFSET_COLUMNS if column.heading not in ("OLDEST", "STALLED")]
+"""The columns of Kafka's tool, whose output scripts split by position."""
+STUCK_NAMED_MAX: Final = 10
 
 
 def _expired_text(row: SharePartitionData) -> str:
@@ -224,12 +229,15 @@ _STATE_COLUMNS: Final[Columns[ConsumerGroupData]] = (
     "partitions.",
 )
 @click.option("--state", is_flag=True, help="Show the group's state, type, coordinator and assignment strategy.")
+@click.option("--as-kafka", is_flag=True, hidden=True)  # for the shim: print the columns of Kafka's tool
 @watch_option
-def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: float | None) -> None:
+def describe(*, names: tuple[str, ...], members: bool, state: bool, as_kafka: bool, watch_s: float | None) -> None:
     """Show the committed offsets, consumer lag and members of groups, by default of all groups.
 
-    CURRENT-OFFSET is the next offset to read. LAG counts the readable records from there on, and is "-" if the group
-    has no committed offset. If a partition's leader does not respond, the command names it and exits with 5.
+    CURRENT-OFFSET is the next offset to read. LAG counts the offsets from there on, and is 0 if none of them has a
+    readable record. OLDEST is the age of the first unread record, and STALLED is how long the committed offset has
+    stood still while records waited. "-" means unknown, as for the LAG of a partition without a committed offset. If a
+    partition's leader does not respond, the command names it and exits with 5.
 
     For a share group (a queue), the table counts jobs. LAG counts the unfinished jobs, and OLDEST is the age of the
     first of them. LONGEST-RUN is how long the oldest running job has run, which reveals a stuck job. DEAD counts the
@@ -244,14 +252,16 @@ def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: flo
     first = client.server
 
     def report() -> None:
-        _describe(invocation, client, names, members=members, state=state)
+        _describe(invocation, client, names, members=members, state=state, as_kafka=as_kafka)
         if client.server != first:
             invocation.notice(f"{first} does not respond, so this output is from {client.server}.")
 
     watch(watch_s, report)
 
 
-def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], *, members: bool, state: bool) -> None:
+def _describe(
+    invocation: Invocation, client: HttpClient, names: Sequence[str], *, members: bool, state: bool, as_kafka: bool
+) -> None:
     wanted = names or [found["consumer_group_id"] for found in client.api.list_consumer_groups()["data"]]
     groups = [without_links(found) for found in ask_each(client, client.api.get_consumer_group, wanted)]
     shared = [found["consumer_group_id"] for found in groups if found["type"] == SHARE and (members or not state)]
@@ -282,19 +292,30 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
         print_rows(invocation, (), [*member_rows, *workers, *offsets, *queues])
     else:
         _print_members(invocation, member_rows, is_one_group=len(groups) == 1)
-        _print_table(invocation, _OFFSET_COLUMNS, offsets, is_one_group=len(groups) == 1)
+        offset_columns = _KAFKA_OFFSET_COLUMNS if as_kafka else _OFFSET_COLUMNS
+        _print_table(invocation, offset_columns, offsets, is_one_group=len(groups) == 1)
         if (offsets and queues) or (member_rows and workers):
             click.echo()
         _print_table(invocation, _WORKER_COLUMNS, workers, is_one_group=len(groups) == 1)
         has_blocked = any(row.get("blocked_count") for row in queues)
         columns = [column for column in _QUEUE_COLUMNS if has_blocked or column.heading != "BLOCKED"]
         _print_table(invocation, columns, queues, is_one_group=len(groups) == 1)
+    _name_stuck(invocation, offsets)
     for failure in dict.fromkeys(row["copy_failure"] for row in queues if row["copy_failure"]):
         invocation.notice(f"Dead letters are waiting: {failure}")
     # These are the partitions in the responses' `unanswered`, but the rows also show them for a node of release 0.14.0.
     unanswered = [name_of(row) for row in offsets if row["log_end_offset"] is None]
     unanswered += [name_of(row) for row in queues if row["start_offset"] is not None and row["lag"] is None]
     check_complete(unanswered)
+
+
+def _name_stuck(invocation: Invocation, rows: Sequence[ConsumerLagData]) -> None:
+    stuck = [row for row in rows if row.get("stuck_offset") is not None]
+    for row in stuck[:STUCK_NAMED_MAX]:
+        name = printable(row["consumer_group_id"])
+        invocation.notice(f"Group '{name}' is stuck in {name_of(row)} at offset {row['stuck_offset']}.")
+    if more_count := len(stuck[STUCK_NAMED_MAX:]):
+        invocation.notice(f"--format json has the stuck_offset of {count(more_count, 'more partition')}.")
 
 
 def _explain_missing_rows(

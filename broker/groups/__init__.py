@@ -6,4 +6,5 @@
 - `consumer/` is the protocol of KIP-848, in which the coordinator assigns them.
 - `share/` has the members and the stored state of share groups.
 - `assigning/` has the assignors that a coordinator runs.
+- `lag/` measures the lag in time, and finds stuck partitions.
 """

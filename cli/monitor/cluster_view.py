@@ -196,7 +196,7 @@ def _group_row(group: GroupLag) -> Row:
         "lag_growth_per_s": None if group.growth_per_s is None else _rounded(group.growth_per_s),
         "max_lag_topic_name": topic,
         "max_lag_partition_id": partition,
-    } | ({} if group.queue is None else {"queue": group.queue})
+    } | (group.times._asdict() if group.queue is None else {"queue": group.queue})
 
 
 def _traffic(traffic: Traffic | None) -> Row:

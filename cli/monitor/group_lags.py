@@ -18,6 +18,14 @@ ASKED_MAX: Final = 40
 WINDOW_S: Final = 30.0
 
 
+class GroupTimes(NamedTuple):
+    """The greatest lag in time of a consumer group's partitions, and how many are stuck. None means unknown."""
+
+    oldest_age_ms: int | None = None
+    stalled_ms: int | None = None
+    stuck_count: int | None = None
+
+
 class GroupLag(NamedTuple):
     group_id: str
     type: str
@@ -31,6 +39,7 @@ class GroupLag(NamedTuple):
     """The partition with the largest lag."""
     queue: QueueCounts | None
     """For a share group, the number of its jobs in each state. None for other groups."""
+    times: GroupTimes
 
 
 class _Summary(NamedTuple):
@@ -44,14 +53,16 @@ class GroupLags:
     def __init__(self) -> None:
         self._summaries: dict[str, deque[_Summary]] = {}
         self._asked_s: dict[str, float] = {}
+        self._times: dict[str, GroupTimes] = {}
 
     def read(self, client: HttpClient) -> list[GroupLag]:
-        """Return all groups, those that are furthest behind first."""
+        """Return all groups, the stuck ones first, and then those that are furthest behind."""
         listed = {group["consumer_group_id"]: group for group in client.api.list_consumer_groups()["data"]}
         self._summaries = {name: self._summaries.get(name, deque()) for name in listed}
+        self._times = {name: self._times.get(name, GroupTimes()) for name in listed}
         list(ask_each(client, lambda name: self._ask(client, name), self._due(list(listed))))
-        found = [_group_lag(facts, self._summaries[name]) for name, facts in listed.items()]
-        return sorted(found, key=lambda group: (-1 if group.lag is None else group.lag, group.group_id), reverse=True)
+        found = [_group_lag(facts, self._summaries[name], self._times[name]) for name, facts in listed.items()]
+        return sorted(found, key=_urgency, reverse=True)
 
     def _due(self, names: Sequence[str]) -> set[str]:
         self._asked_s = {name: self._asked_s.get(name, 0.0) for name in names}
@@ -69,6 +80,7 @@ class GroupLags:
         now_s = time.monotonic()
         known = self._summaries[name]
         self._asked_s[name] = now_s
+        self._times[name] = GroupTimes(found.get("oldest_age_ms"), found.get("stalled_ms"), found.get("stuck_count"))
         if found["max_lag"] is None or found["total_lag"] is None:
             known.clear()  # an earlier lag must not pass for the present one
             return
@@ -76,6 +88,10 @@ class GroupLags:
         known.append(_Summary(now_s, found["total_lag"], behind_most, found.get("queue")))
         while known[0].at_s < now_s - WINDOW_S and len(known) > 2:
             known.popleft()
+
+
+def _urgency(group: GroupLag) -> tuple[bool, int, str]:
+    return bool(group.times.stuck_count), -1 if group.lag is None else group.lag, group.group_id
 
 
 def _lag(known: Sequence[_Summary]) -> int:
@@ -94,7 +110,7 @@ def _growth_per_s(known: Sequence[_Summary]) -> float | None:
     return (last.lag - first.lag) / max(last.at_s - first.at_s, 1e-3)
 
 
-def _group_lag(facts: ConsumerGroupData, known: Sequence[_Summary]) -> GroupLag:
+def _group_lag(facts: ConsumerGroupData, known: Sequence[_Summary], times: GroupTimes) -> GroupLag:
     return GroupLag(
         facts["consumer_group_id"],
         facts["type"],
@@ -104,4 +120,5 @@ def _group_lag(facts: ConsumerGroupData, known: Sequence[_Summary]) -> GroupLag:
         _growth_per_s(list(known)),
         known[-1].behind_most if known and known[-1].lag else None,
         known[-1].queue if known else None,
+        times,
     )

@@ -101,10 +101,12 @@ NODES: Final = (
     _Column("DISK FREE", _size("free_bytes")),
 )
 GROUPS: Final = (
-    _Column("GROUP", lambda row: row["consumer_group_id"], to_right=False),
+    _Column("GROUP", lambda row: row["consumer_group_id"] + " (stuck)" * bool(row["stuck_count"]), to_right=False),
     _Column("MEMBERS", _number("members_count")),
     _Column("LAG", _number("lag")),
     _Column("CHANGE", _growth),
+    _Column("OLDEST", lambda row: age(row["oldest_age_ms"])),
+    _Column("STALLED", lambda row: age(row["stalled_ms"])),
     _Column("MAX LAG IN", _behind_most, to_right=False),
     _Column("TYPE", lambda row: row["type"].lower(), to_right=False),
 )
@@ -238,7 +240,8 @@ def _coloured(line: str, row: Row | None) -> str:
         return styled(line, bold=True) if wants_colour(sys.stdout) else line
     if row.get("node_id") is not None and row["state"] != "ready":
         return _styled(line, "red")
-    return _styled(line, "yellow") if (row.get("lag_growth_per_s") or 0) >= STEADY_PER_S else line
+    is_growing = (row.get("lag_growth_per_s") or 0) >= STEADY_PER_S
+    return _styled(line, "yellow") if is_growing or row.get("stuck_count") else line
 
 
 def _styled(text: str, colour: str) -> str:

@@ -16,7 +16,7 @@ from kraft_log import testing
 from tests.cli.harness.real_cluster import Cluster
 from tests.waiting import wait_until
 
-HEADINGS = "GROUP TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET LAG CONSUMER-ID HOST CLIENT-ID"
+HEADINGS = "GROUP TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET LAG OLDEST STALLED CONSUMER-ID HOST CLIENT-ID"
 
 
 @pytest.fixture(scope="module")

@@ -474,12 +474,21 @@ class ConsumerInstance:
             return {}  # the partitions may have moved to other members and back meanwhile
         # Leave out the partitions whose committed offset has changed or become pending during the awaits above.
         unchanged = self._stable_offsets(self.assignment & found.keys()).items() & stable.items()
-        for partition, _ in unchanged:
+        for partition, committed in unchanged:
             if not isinstance(offset := found[partition], ApiError):
                 self.positions.setdefault(partition, offset)
                 self.first_positions.setdefault(partition, offset)
                 self._consumed.setdefault(partition, offset)
+                if committed is None:
+                    self._note_start(partition)
         return {partition: error for partition, error in found.items() if isinstance(error, ApiError)}
+
+    def _note_start(self, partition: TopicPartition) -> None:
+        """Say where this instance begins without a commit, so that the coordinator knows which records wait for it."""
+        node = self._context.node
+        if (key := self._topic_id_and_partition(partition)) is not None:
+            start_offsets = node.coordinators.standstill_watch.unread_records.start_offsets
+            start_offsets.note(*key, self.instance_id, self.positions[partition], node.clock.monotonic_ms())
 
     async def _commit_starts(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, ApiError]:
         """Commit the start of each of these partitions that has no committed offset. Return the errors.

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from api.http.consumers.consumer_instance import ConsumerInstance
     from api.http.consumers.instance_settings import InstanceSettings
     from api.http.routing.context import Context
+    from broker.groups.lag.watched_group import Readers
 
 INSTANCES_MAX: Final = 1_000
 """How many instances a node may hold.
@@ -49,6 +50,14 @@ class Instances:
         """For each instance that is in use, the number of requests that use it."""
         self._sweeping: asyncio.Task[None] | None = None
         self._uncommitted: UncommittedGroups | None = None
+
+    def _assigned_by_hand(self) -> dict[str, Readers]:
+        """Return the partitions that instances have assigned to themselves, which their groups do not know."""
+        readers: dict[str, Readers] = {}
+        for (group_id, instance_id), instance in self._by_name.items():
+            if not instance.topics and instance.assignment:
+                readers.setdefault(group_id, {}).update(dict.fromkeys(instance.assignment, instance_id))
+        return readers
 
     def make(
         self, group_id: str, settings: InstanceSettings, client_host: str, *, origin: str | None = None
@@ -76,6 +85,7 @@ class Instances:
             self._context.tasks.start(there.abandon(), "end of a lost consumer instance")
         if self._sweeping is None:
             self._sweeping = self._context.tasks.start(self._sweep(), "consumer instances")
+            self._context.node.coordinators.standstill_watch.assigned_by_hand = self._assigned_by_hand
         return made
 
     def find(self, group_id: str, instance_id: str) -> ConsumerInstance | None:

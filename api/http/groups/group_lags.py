@@ -1,10 +1,12 @@
 """The routes for a group's lag, which compares each partition's committed offset with its high watermark.
 
 The lag is the number of offsets from the committed offset to the high watermark, and at least 0. It is null if nothing
-is committed or the leader does not answer. The routes cover the partitions that have a committed offset or that a
-member reads, except in deleted topics. The lag of a share group is the number of its unfinished records.
+is committed or the leader does not answer, and 0 if those offsets have no readable record. The lag in time comes from
+`broker/groups/lag/`. The routes cover the partitions that have a committed offset or that a member reads, except in
+deleted topics. The lag of a share group is the number of its unfinished records.
 """
 
+import asyncio
 from collections.abc import Iterable
 from itertools import starmap
 from typing import TYPE_CHECKING, NamedTuple
@@ -28,6 +30,7 @@ from api.http.routing.path_templates import GROUP
 from api.http.routing.resources import Links
 from api.http.topics.partition_states import StateQuery, States, partition_states
 from broker.groups.group import Group, GroupMember, GroupType
+from broker.groups.lag.standstill import Standstill, TimeLag
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.steps import Pace, gather, keep, sort
 from metadata.access.acls import ResourceType
@@ -56,7 +59,19 @@ class ConsumerLagData(Resource, tag="KafkaConsumerLag"):
     log_end_offset: int | None
     """The offset after the last record that consumers can read. Null if the partition's leader does not respond."""
     lag: int | None
-    """The number of offsets from `current_offset` to `log_end_offset`. Null if either is unknown."""
+    """The number of offsets from `current_offset` to `log_end_offset`. Null if either is unknown.
+
+    It is 0 if none of these offsets has a readable record, as when only the marker of a transaction is left.
+    """
+    oldest_age_ms: int | None
+    """The age of the first unread record, by its timestamp. 0 if no record waits, and null if the age is unknown.
+
+    This and the next fields count the records that a `read_committed` consumer can read. They are not for queues.
+    """
+    stalled_ms: int | None
+    """How long the committed offset has stood still while records waited. 0 if none waits, and null if unknown."""
+    stuck_offset: int | None
+    """The offset of the first unread record if the partition is stuck (`consumer.stuck.timeout.ms`), or else null."""
     unanswered: list[str] | UnsetType = UNSET
     """What has not responded, as in a list. It is absent if nothing is missing, and in the entries of a list."""
 
@@ -79,6 +94,12 @@ class ConsumerGroupLagSummaryData(Resource, tag="KafkaConsumerGroupLagSummary"):
     max_lag_partition: Relationship | None
     total_lag: int | None
     """The sum of the lags of the partitions that have a committed offset. Null unless `unanswered` is empty."""
+    oldest_age_ms: int | None
+    """The greatest `oldest_age_ms` of the partitions. Null if it is unknown for a partition with a lag, or for all."""
+    stalled_ms: int | None
+    """The greatest `stalled_ms` of the partitions, and null under the same conditions."""
+    stuck_count: int
+    """How many partitions are known to be stuck."""
     partitions_count: int
     unknown_count: int
     """How many partitions have an unknown lag, because nothing is committed or their leader does not respond."""
@@ -98,6 +119,9 @@ class Lag(NamedTuple):
     high_watermark: int | None
     view: "PartitionView | None" = None
     """The state of the partition's queue, only for a share group. `committed` is then the first unfinished offset."""
+    standstill: Standstill | None = None
+    time_lag: TimeLag = TimeLag()
+    stuck_offset: int | None = None
 
     @property
     def lag(self) -> int | None:
@@ -105,11 +129,25 @@ class Lag(NamedTuple):
             return None if self.view.progress is None else self.view.progress.lag
         if self.committed is None or self.high_watermark is None:
             return None
-        return max(0, self.high_watermark - self.committed.offset)
+        return offset_lag(self.committed.offset, self.high_watermark, self.standstill)
 
     @property
     def is_answered(self) -> bool:
         return self.high_watermark is not None if self.view is None else self.view.progress is not None
+
+
+def offset_lag(committed: int, high_watermark: int, standstill: Standstill | None) -> int:
+    """Return the number of offsets behind a commit, or 0 if `standstill` shows that they have no readable record."""
+    if standstill is not None and standstill.has_read_all(committed, high_watermark):
+        return 0
+    return max(0, high_watermark - committed)
+
+
+def _greatest(figures: list[tuple[Lag, int | None]]) -> int | None:
+    """Return the greatest of the partitions' figures, or None if a partition that is or may be behind lacks its own."""
+    if any(figure is None and (lag.lag or not lag.is_answered) for lag, figure in figures):
+        return None
+    return max((figure for _, figure in figures if figure is not None), default=None)
 
 
 def _unanswered(lags: Iterable[Lag]) -> list[str]:
@@ -141,13 +179,18 @@ async def lags_of(context: Context, group: Group, *, only: TopicPartition | None
 
     known = {*committed, *readers}
     partitions = await sort(await keep(is_listed, known if only is None else {only} & known))
-    states = await states_of(context, partitions)
+    watch = context.node.coordinators.standstill_watch
+    states, standstills = await asyncio.gather(states_of(context, partitions), watch.refresh(group, partitions))
     found = []
     for partition in partitions:
         await pace.pause_if_due()
         state = states.get((partition.topic, partition.partition))
         start, end = (None, None) if state is None else (state.log_start_offset, state.high_watermark)
-        found.append(Lag(partition, readers.get(partition), committed.get(partition), start, end))
+        lag = Lag(partition, readers.get(partition), committed.get(partition), start, end)
+        if end is not None and (standstill := standstills.get(partition)) is not None:
+            stuck_offset = standstill.unread_offset if watch.is_stuck(group.group_id, standstill) else None
+            lag = lag._replace(standstill=standstill, time_lag=watch.time_lag(standstill), stuck_offset=stuck_offset)
+        found.append(lag)
     return found
 
 
@@ -193,6 +236,9 @@ def _resource(links: Links, group_id: str, lag: Lag) -> ConsumerLagData:
         log_start_offset=lag.log_start_offset,
         log_end_offset=lag.high_watermark,
         lag=lag.lag,
+        oldest_age_ms=lag.time_lag.oldest_age_ms,
+        stalled_ms=lag.time_lag.stalled_ms,
+        stuck_offset=lag.stuck_offset,
     )
 
 
@@ -261,6 +307,9 @@ async def get_lag_summary(received: GroupRequest) -> ConsumerGroupLagSummaryData
         if worst is None
         else links.relationship("/topics/{}/partitions/{}".format(*worst.partition)),
         total_lag=None if unanswered else sum(lag.lag or 0 for lag in known),
+        oldest_age_ms=_greatest([(lag, lag.time_lag.oldest_age_ms) for lag in found]),
+        stalled_ms=_greatest([(lag, lag.time_lag.stalled_ms) for lag in found]),
+        stuck_count=sum(lag.stuck_offset is not None for lag in found),
         partitions_count=len(found),
         unknown_count=len(found) - len(known),
         unanswered=unanswered,

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from aiohttp import web
 
-from api.http.groups.group_lags import states_of
+from api.http.groups.group_lags import offset_lag, states_of
 from api.http.groups.queue_counts import rates_of
 from broker.groups.offsets import TopicPartition
 from broker.shares.deliveries import JobRates
@@ -166,17 +166,20 @@ async def read_lags(context: Context, progress: Mapping[GroupTopic, GroupProgres
         states |= await states_of(context, partitions, as_node=True)
         await pace.pause_if_due()
     return dict(
-        await pace.collect((key, _lag(key.topic, group_progress, states)) for key, group_progress in progress.items())
+        await pace.collect(
+            (key, _lag(context, key, group_progress, states)) for key, group_progress in progress.items()
+        )
     )
 
 
-def _lag(topic: str, progress: GroupProgress, states: States) -> int | None:
+def _lag(context: Context, key: GroupTopic, progress: GroupProgress, states: States) -> int | None:
+    standstills = context.node.coordinators.standstill_watch.standstills_of(key.group_id)
     total = 0
     for partition, offset in progress.offsets.items():
-        state = states.get((topic, partition))
+        state = states.get((key.topic, partition))
         if state is None or state.high_watermark is None:
             return None
-        total += max(0, state.high_watermark - max(0, offset))
+        total += offset_lag(max(0, offset), state.high_watermark, standstills.get(TopicPartition(key.topic, partition)))
     return total if progress.offsets else progress.queue_lag
 
 

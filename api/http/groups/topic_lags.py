@@ -29,6 +29,8 @@ from api.http.routing.paths import is_forwarded
 from api.http.routing.resources import Links
 from broker.groups.group import GroupType
 from broker.groups.host import OFFSETS_TOPIC
+from broker.groups.lag.standstill import TimeLag
+from broker.groups.offsets import TopicPartition
 from broker.shares.deliveries import JobRates
 from broker.steps import collect, sort
 from broker.traffic_history import HOUR_MS
@@ -77,6 +79,10 @@ class TopicLag(Answer):
     """
     samples: list[LagSample]
     """The earlier lags, the oldest first, one for each 30 s. They go back at most to the last change of coordinator."""
+    oldest_age_ms: int | UnsetType = UNSET
+    """The age of a consumer group's oldest unread record in the topic, as of some seconds ago. Absent if unknown."""
+    stalled_ms: int | UnsetType = UNSET
+    """The longest time for which one of its commits has stood still while records waited. Absent if unknown."""
 
 
 class TopicLagList(PartialListing, tag="KraftTopicLagList"):
@@ -159,7 +165,7 @@ async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
     largest = await sort(progress, key=lambda key: (-(lags.get(key) or 0), key))
     since_ms = context.node.clock.wall_ms() - 1000 * query.seconds
     data = await collect(
-        _topic_lag(key, progress[key], lags.get(key), history.samples(key, since_ms=since_ms))
+        _topic_lag(context, key, progress[key], lags.get(key), history.samples(key, since_ms=since_ms))
         for key in largest[: query.limit]
     )
     # A group without a commit has no lag either. A queue has no commits, but always has a lag if its leaders respond.
@@ -183,15 +189,32 @@ async def _sampled_lags(context: Context, lags: Mapping[GroupTopic, int | None])
     return dict(await collect((key, lag if is_led(key.topic) else None) for key, lag in list(lags.items())))
 
 
+def _greatest_time_lag(context: Context, key: GroupTopic, progress: GroupProgress) -> TimeLag:
+    """Return the greatest figures of the partitions with a commit. A figure is None if one of them lacks it."""
+    watch = context.node.coordinators.standstill_watch
+    standstills = watch.standstills_of(key.group_id)
+    found = (standstills.get(TopicPartition(key.topic, index)) for index in progress.offsets)
+    lags = [TimeLag() if standstill is None else watch.time_lag(standstill) for standstill in found]
+    return TimeLag(*(None if None in figures else max(figures) for figures in zip(*lags, strict=True)))
+
+
 def _topic_lag(
-    key: GroupTopic, progress: GroupProgress, lag: int | None, samples: list[tuple[int, int | None, JobRates | None]]
+    context: Context,
+    key: GroupTopic,
+    progress: GroupProgress,
+    lag: int | None,
+    samples: list[tuple[int, int | None, JobRates | None]],
 ) -> TopicLag:
+    time_lag = TimeLag() if lag is None else _greatest_time_lag(context, key, progress)
     return TopicLag(
         consumer_group_id=key.group_id,
         topic_name=key.topic,
         state=progress.group.state.name,
         members_count=len(progress.member_ids),
         lag=lag,
+        # Both are unknown while the node that asks may be of the previous release, which refuses unknown fields.
+        oldest_age_ms=UNSET if time_lag.oldest_age_ms is None else time_lag.oldest_age_ms,
+        stalled_ms=UNSET if time_lag.stalled_ms is None else time_lag.stalled_ms,
         samples=[
             LagSample(timestamp=at_ms, lag=then, **(rates._asdict() if rates else {})) for at_ms, then, rates in samples
         ],

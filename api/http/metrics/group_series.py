@@ -1,10 +1,12 @@
-"""Metrics of the groups that this node coordinates: their states, members, offsets and lags.
+"""Metrics of the groups that this node coordinates: their states, members, offsets, lags and stuck partitions.
 
 A lag needs the high watermark from the partition's leader, which may be another broker. So a background task gathers
 the lags, from the first scrape on and for as long as scrapes go on. A scrape only reports the last result.
+The lag in time is that of the coordinator's last round (`broker/groups/lag/watch.py`).
 
 The number of series is limited. Beyond `SERIES_MAX` committed offsets, the lags of further groups become one sum
-without a group label. Lags in topics that have no series of their own become one sum for each group.
+without a group label. Lags in topics that have no series of their own become one sum for each group. For the lag
+in time, the greatest figure takes the place of the sum.
 `kraft_groups_omitted` counts the groups that a limit leaves out. Long-idle groups have no lags, so that a group that
 was left behind raises no alert.
 """
@@ -19,7 +21,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from aiohttp import web
 
-from api.http.groups.group_lags import states_of
+from api.http.groups.group_lags import offset_lag, states_of
 from api.http.metrics.exposition import SLICE_S, Family, labels_of
 from api.http.metrics.partition_series import named_topics
 from broker.steps import Pace
@@ -28,6 +30,7 @@ from wire.errors import RefusedError
 if TYPE_CHECKING:
     from api.http.routing.context import Context
     from api.http.topics.partition_states import States
+    from broker.groups.lag.standstill import Standstill
     from broker.groups.offsets import TopicPartition
     from broker.groups.shard import GroupShard
 
@@ -50,6 +53,7 @@ class _CommittedOffset(NamedTuple):
     """The group's name, or "" if the group is beyond `SERIES_MAX` and gets no series of its own."""
     partition: TopicPartition
     offset: int
+    standstill: Standstill | None
 
 
 class _Found(NamedTuple):
@@ -100,7 +104,40 @@ class GroupSeries:
             await pace.pause_if_due()
         for labels, lag in sums.items():
             lags.add(lag, labels)
-        return [offsets, lags, await self._expired(pace), *await self._states(pace)]
+        times = await self._time_lags(pace)
+        return [offsets, lags, *times, await self._stuck(pace), await self._expired(pace), *await self._states(pace)]
+
+    async def _time_lags(self, pace: Pace) -> list[Family]:
+        """Return both figures of the lag in time. A figure that is unknown has no series."""
+        watch = self._context.node.coordinators.standstill_watch
+        named = named_topics(self._context.node.image)
+        ages_ms = dict[str, int]()
+        stalls_ms = dict[str, int]()
+        series_count = 0
+        for group_id, standstills in watch.observed_groups():
+            series_count += len(standstills)
+            shown = group_id if series_count <= SERIES_MAX else ""
+            for (topic, partition), standstill in list(standstills.items()):
+                where = {"topic": topic, "partition": str(partition)} if shown and topic in named else {}
+                labels = labels_of(consumergroup=shown, **where)
+                for greatest, figure_ms in zip((ages_ms, stalls_ms), watch.time_lag(standstill), strict=True):
+                    if figure_ms is not None:
+                        greatest[labels] = max(figure_ms, greatest.get(labels, 0))
+                await pace.pause_if_due()
+        ages = Family("kraft_consumer_group_oldest_unread_age_seconds")
+        stalls = Family("kraft_consumer_group_stalled_seconds")
+        for family, greatest in ((ages, ages_ms), (stalls, stalls_ms)):
+            for labels, figure_ms in greatest.items():
+                family.add(figure_ms / 1000, labels)
+                await pace.pause_if_due()
+        return [ages, stalls]
+
+    async def _stuck(self, pace: Pace) -> Family:
+        family = Family("kraft_consumer_group_stuck_partitions")
+        for group_id, _, stuck in self._context.node.coordinators.standstill_watch.stuck_groups():
+            for topic, count in Counter(await pace.collect(partition.topic for partition, _ in stuck)).items():
+                family.add(count, labels_of(consumergroup=group_id, topic=topic))
+        return family
 
     async def _expired(self, pace: Pace) -> Family:
         expired = Family("kraft_consumer_group_expired_records_total")
@@ -125,6 +162,7 @@ class GroupSeries:
         omitted = Family("kraft_groups_omitted")
         omitted.add(self._omitted_count, labels_of(series="lag"))
         omitted.add(max(0, with_members - SERIES_MAX), labels_of(series="members"))
+        omitted.add(self._context.node.coordinators.standstill_watch.omitted_count, labels_of(series="stalled"))
         return [counts, members, omitted]
 
     async def _gather(self) -> None:
@@ -153,8 +191,9 @@ class GroupSeries:
                     continue
                 shown = group_id if len(committed) + len(group.offsets) <= SERIES_MAX else ""
                 omitted_count += bool(group.offsets) and shown != group_id
+                standstills = self._context.node.coordinators.standstill_watch.standstills_of(group_id)
                 for partition, at in list(group.offsets):
-                    committed.append(_CommittedOffset(shard, shown, partition, at.offset))
+                    committed.append(_CommittedOffset(shard, shown, partition, at.offset, standstills.get(partition)))
                     by_topic.setdefault(partition.topic, set()).add(partition)
                     await pace.pause_if_due()
                 await pace.pause_if_due()
@@ -170,12 +209,12 @@ class GroupSeries:
         found = []
         named = named_topics(image)
         for start in range(0, len(committed), AT_ONCE):
-            for shard, group_id, (topic, partition), offset in committed[start : start + AT_ONCE]:
+            for shard, group_id, (topic, partition), offset, standstill in committed[start : start + AT_ONCE]:
                 if topic not in image.topic_ids:
                     continue
                 state = states.get((topic, partition))
                 end = None if state is None else state.high_watermark
-                lag = None if end is None else max(0, end - offset)
+                lag = None if end is None else offset_lag(offset, end, standstill)
                 if group_id and topic in named:
                     labels = labels_of(consumergroup=group_id, topic=topic, partition=str(partition))
                     found.append(_Found(shard, labels, offset, lag))

@@ -90,7 +90,7 @@ groups:
           summary: "The condition {{ $labels.condition }} has come and gone {{ $value }} times in an hour"
       - alert: KraftNotice
         # A bulk load is no incident. An overload that clients suffer from becomes a warning.
-        expr: max_over_time(job:kraft_condition:max{severity="notice", condition!~"records_lost|hole_truncated|node_overloaded|certificate_expires"}[5m]) > 0
+        expr: max_over_time(job:kraft_condition:max{severity="notice", condition!~"records_lost|hole_truncated|node_overloaded|certificate_expires|group_stuck"}[5m]) > 0
         annotations:
           summary: "`kraft status` has a notice: {{ $labels.condition }}"
 
@@ -222,6 +222,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}, and its lag is growing"
+      - alert: KraftConsumerStuck
+        # The coordinator measures the time, which is the group's `consumer.stuck.timeout.ms`. No node reports the group
+        # for a moment while its coordinator moves.
+        expr: max by (job, namespace, app_kubernetes_io_instance, consumergroup, topic) (kraft_consumer_group_stuck_partitions) > 0
+        keep_firing_for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "Group {{ $labels.consumergroup }} is stuck in {{ $value }} partitions of {{ $labels.topic }}: `kraft group describe {{ $labels.consumergroup }}` names the offsets"
       - record: queue:kraft_oldest_job_age_seconds:max
         expr: max by (job, namespace, app_kubernetes_io_instance, sharegroup, topic) (max_over_time(kraft_share_group_oldest_job_age_seconds[5m]))
       # Only a paused queue has this series, and only if nothing but their age removes its jobs.

@@ -109,6 +109,9 @@ def test_a_report_fits_the_screen(space):
         "lag": 10**9,
         "lag_growth_per_s": 1e5,
         "max_lag_topic_name": "t" * 249,
+        "oldest_age_ms": 10**12,
+        "stalled_ms": None,
+        "stuck_count": 1,
     }
     report = {
         "healthy": False,

@@ -36,6 +36,7 @@ def use_every_node(cluster: Cluster) -> None:
                 ("GET", f"{group}/lags"),
             ):
                 wait_until(lambda node=node, request=request: serves(node, *request), f"{node.node_id}: {request}")
+        wait_until(lambda node=node: ask(node, "GET", "/consumer-lags")["is_complete"], "all coordinators' lags")
 
 
 @pytest.mark.ci
@@ -56,5 +57,11 @@ def test_nodes_of_both_releases_forward_requests(form: Form, older: Release, mon
         cluster.wait_ready()
         cluster.wait_well(TOPIC, PARTITIONS)
         use_every_node(cluster)
+
+    def stalled_ms() -> int | None:
+        return ask(cluster[1], "GET", f"/consumer-groups/g0/lags/{TOPIC}/partitions/0")["stalled_ms"]
+
+    assert stalled_ms() is None
     cluster.kraft("cluster", "upgrade")
     use_every_node(cluster)
+    wait_until(stalled_ms, "the lag in time is measured")

@@ -1,6 +1,6 @@
 // One consumer group: how far behind it is and whether it catches up, who reads what, and resets of its offsets.
 
-import { pageAddress, queueAddress, topicAddress } from "./addresses.js";
+import { pageAddress, queueAddress, recordAddress, topicAddress } from "./addresses.js";
 import { COLOURS, createChart, lastHour } from "./chart.js";
 import { openForm } from "./dialog.js";
 import { badge, element, pageHead, show, trail } from "./elements.js";
@@ -8,6 +8,7 @@ import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { count, duration } from "./format.js";
 import { growthText, pointsOf } from "./lags.js";
 import { groupLosses, previewDeletion } from "./losses.js";
+import { notice } from "./notices.js";
 import { resetOffsets } from "./offset_reset.js";
 import { call } from "./request.js";
 import { createTable, plainTable } from "./table.js";
@@ -16,6 +17,7 @@ const LOAD_MS = 3000;
 const HISTORY_MS = 10_000;
 const LOOKS_KEPT = 20;
 const TREND_MS = 30_000;
+const STUCK_NAMED_MAX = 5;
 const STATES = { STABLE: "good", EMPTY: "", DEAD: "bad" };
 const AWAITED = {
   JOIN: "must join",
@@ -57,6 +59,7 @@ export function groupActions(group, { topics, noun, text, losses = groupLosses, 
 
 export function openGroup(root, route, group) {
   const problem = element("div");
+  const stuck = element("div");
   const figures = element("div", { class: "pane" });
   const members = element("div");
   const chart = createChart({ title: "Lag", format: count, isWhole: true });
@@ -97,9 +100,26 @@ export function openGroup(root, route, group) {
       },
       { title: "Lag", cell: (one) => count(one.lag), isNumber: true, order: (one) => one.lag },
       {
+        title: "Oldest",
+        cell: (one) => waitText(one.oldest_age_ms),
+        isNumber: true,
+        width: "85px",
+        order: (one) => one.oldest_age_ms,
+        hint: "The age of the oldest unread record",
+      },
+      {
+        title: "Stalled",
+        cell: (one) => element("span", { class: isStuck(one) && "warning-text" }, waitText(one.stalled_ms)),
+        isNumber: true,
+        width: "85px",
+        order: (one) => one.stalled_ms,
+        hint: "How long the committed offset has stood still while records waited",
+      },
+      {
         title: "Change/s",
         cell: (one) => growthText(change(one)),
         isNumber: true,
+        isWide: true,
         width: "95px",
         order: change,
         hint: "The change of the lag in the last 30 seconds",
@@ -137,6 +157,7 @@ export function openGroup(root, route, group) {
     looks.push({ at: Date.now(), total, lags: new Map(lags.map((one) => [keyOf(one), one.lag])) });
     if (looks.length > LOOKS_KEPT) looks.shift();
     showFigures(facts, total);
+    show(stuck, stuckNotice(lags.filter(isStuck)));
     table.setRows(lags);
     show(members, readers.length > 0 && memberList(readers, lags));
     return unanswered;
@@ -161,6 +182,7 @@ export function openGroup(root, route, group) {
       tiles([
         ["State", stateBadge(facts.state)],
         ["Lag", count(total), "Consumer lag: records that the group has not read yet"],
+        ["Oldest unread", waitText(oldestAge(lags)), "The age of the oldest record that the group has not read yet"],
         ["Change/s", growthText(perSecond)],
         [
           "Caught up",
@@ -193,6 +215,7 @@ export function openGroup(root, route, group) {
     root,
     pageHead(trail("Groups", pageAddress("groups"), group), actions),
     problem,
+    stuck,
     figures,
     chart.root,
     pane,
@@ -204,6 +227,26 @@ export function openGroup(root, route, group) {
 }
 
 const keyOf = (one) => `${one.partition_id}/${one.topic_name}`;
+const isStuck = (one) => Number.isInteger(one.stuck_offset);
+const waitText = (ms) => (ms < 1000 && ms !== null ? "0 s" : duration(ms));
+
+/** The greatest age of the partitions' oldest records; null if a partition that is or may be behind has none. */
+function oldestAge(lags) {
+  const known = lags.filter((one) => Number.isInteger(one.oldest_age_ms));
+  const isLacking = lags.some((one) => one.oldest_age_ms === null && (one.lag > 0 || one.log_end_offset === null));
+  return isLacking || known.length === 0 ? null : known.reduce((most, one) => Math.max(most, one.oldest_age_ms), 0);
+}
+
+function stuckNotice(lags) {
+  const links = lags.slice(0, STUCK_NAMED_MAX).flatMap((one, index) => {
+    const href = recordAddress(one.topic_name, one.partition_id, one.stuck_offset);
+    const text = `${one.topic_name}-${one.partition_id} at offset ${one.stuck_offset}`;
+    return [index > 0 ? ", " : "", element("a", { href }, text)];
+  });
+  const more = lags.length > STUCK_NAMED_MAX ? ` and ${count(lags.length - STUCK_NAMED_MAX)} more` : "";
+  const advice = ". Records wait, and the commit does not move. The consumer's log may say why.";
+  return lags.length > 0 && notice("warning", element("span", {}, "The group is stuck in ", ...links, more, advice));
+}
 
 function memberList(readers, lags) {
   const rows = readers.map((member) => {

@@ -4,26 +4,23 @@ A story changes the series of a healthy cluster of three nodes, and names every 
 is a function from the minute to a value, or to None while the series is absent.
 """
 
-import json
 import re
-import shutil
-import subprocess
-from pathlib import Path
 
 import pytest
 
 from broker.health.conditions import CONDITIONS, FOUND_BY_COMMAND
+from tests.api.http.harness.rule_tests import RULES, run_promtool
 
-RULES = Path(__file__).resolve().parents[4] / "docs" / "operate" / "monitoring" / "alerts.yml"
 NODES = (1, 2, 3)
 LONG_AGO_S = -100_000
 START = "kraft_node_start_time_seconds"
 CONTROLLER = "kafka_controller_kafkacontroller_activecontrollercount"
 UNDER_REPLICATED = "kafka_server_replicamanager_underreplicatedpartitions"
 FAILED_JOBS = "kraft_share_group_failed_jobs_total"
+STUCK = "kraft_consumer_group_stuck_partitions"
 QUEUE = {"sharegroup": "q", "topic": "t"}
 WITH_OWN_ALERT = {"no_leader", "too_few_in_sync", "under_replicated", "transaction_hangs", "disk_slow", "follower_slow"}
-WITH_OWN_ALERT |= {"certificate_expires", "certificate_expires_notice"}
+WITH_OWN_ALERT |= {"certificate_expires", "certificate_expires_notice", "group_stuck"}
 
 
 class Story:
@@ -212,6 +209,10 @@ STORIES = {
     "a lag grows, with gaps": Story("ConsumerFallsBehind").add(
         "kafka_consumergroup_lag", lambda minute: None if at_times(minute) else 20_000 * minute
     ),
+    "a stuck group moves to another coordinator": Story("ConsumerStuck", minutes=6)
+    .add(STUCK, lambda minute: 1 if minute < 3 else None, 1, consumergroup="g", topic="t")
+    .add(STUCK, lambda minute: 1 if minute > 4 else None, 2, consumergroup="g", topic="t")
+    .condition("group_stuck", 1, is_named=False),
     "workers stop": lasting("JobOld", "kraft_share_group_oldest_job_age_seconds", 901, **QUEUE),
     "a paused queue has old jobs": paused_queue(retention_s=7200, age_s=3600),
     "a paused queue keeps its jobs for ever": paused_queue(retention_s=float("inf"), age_s=10**8),
@@ -240,16 +241,6 @@ STORIES = {
     ),
     "dead letters wait": lasting("DeadLettersWait", "kraft_share_group_dead_letters", minutes=16, **QUEUE),
 }
-
-
-def run_promtool(folder, story, checks):
-    if (promtool := shutil.which("promtool")) is None:
-        pytest.skip("needs Prometheus' `promtool` on the PATH, which .ci/install installs")
-    test = {"interval": "30s", "input_series": story.input_series(), "promql_expr_test": list(checks)}
-    file = folder / "story.yml"
-    file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": "30s", "tests": [test]}))
-    ended = subprocess.run([promtool, "test", "rules", file], capture_output=True, text=True, check=False)
-    assert ended.returncode == 0, ended.stdout + ended.stderr
 
 
 def test_every_alert_has_a_story_and_names_only_conditions_that_exist():

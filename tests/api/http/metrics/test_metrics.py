@@ -254,8 +254,11 @@ async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
     await api("PUT", "/v3/clusters/-/groups/q/configs/share.paused", json={"value": "true"})
     await api("POST", "/v3/clusters/-/share-groups/q/records:acquire", json={"topics": ["orders"]})
     await api.cluster.members[api.coordinator("q")].node.shares.coordinator.watch()
+    for _ in range(2):
+        await api.cluster.members[api.coordinator("g")].node.coordinators.standstill_watch.take_round()
     found = await scraped_with_lags(api, 1)
     served = names_of(found, "", but="?")
+    served |= {"kraft_consumer_group_stuck_partitions"}  # no group is stuck
     served |= {f"{REQUESTS}_totaltimems", f"{REQUESTS}_errors_total"}  # no Kafka client has asked
     served |= {"kraft_store_checkpoint_age_seconds", "kraft_store_checkpoint_interval_seconds"}  # there is no store
     for name in ("dashboard.json", "alerts.yml"):

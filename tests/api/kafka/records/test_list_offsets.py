@@ -3,6 +3,7 @@
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 from api.kafka.records.list_offsets import handle
 from broker.replication.replica import ACKS_ALL, Replica
@@ -21,6 +22,7 @@ def asked_of(replica: Replica, timestamp: int) -> tuple[ErrorCode, int]:
     image = SimpleNamespace(topic=lambda _name: topic)
     authorizer = SimpleNamespace(is_off=True)
     node = SimpleNamespace(image=image, authorizer=authorizer, replica=lambda _topic_id, _partition: replica)
+    node.coordinators = node.clock = Mock()
     caller: Any = SimpleNamespace(listener=SimpleNamespace(context=SimpleNamespace(node=node)))
     partition = ListOffsetsPartition(timestamp=timestamp)
     request = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic("pay", [partition])])

@@ -1,0 +1,177 @@
+"""Measures how long a group's commit has stood still in one partition while records waited. Pure.
+
+There are two times. The *stalled* time runs whenever readable records wait. The *attended* time runs only while a
+consumer has the partition too, and decides whether the partition is stuck. So a nightly job is not stuck when it starts
+with a day's backlog. Members that crash and rejoin are away most of the time, so an absence of up to `ABSENCE_MS`
+counts as attended once a consumer is back. A consumer that hangs in one record drops out of its group after
+`max.poll.interval.ms`, and never comes back. So the time also runs on if the consumer had stood still for `HUNG_MS`
+when it was last seen. A consumer that is stopped while it makes progress has not.
+
+Invariant (G8): both times are differences of the monotonic clock between observations. No timestamp of a record or a
+commit enters them, so neither do old records, a commit that repeats its offset, or a wrong wall clock.
+"""
+
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from msgspec import Struct
+
+ABSENCE_MS: Final = 600_000
+"""How long a partition may have no consumer and still be stuck. Kubernetes restarts a crashed pod within 5 minutes."""
+HUNG_MS: Final = 240_000
+"""A little less than the default `max.poll.interval.ms` of Kafka's clients, which is 5 minutes."""
+HUNG_ABSENCE_MS: Final = 86_400_000
+"""How long a partition stays stuck after its consumer has hung and left."""
+AHEAD_MS_MAX: Final = 60_000
+"""How far a record's timestamp may be in the future and still tell its age."""
+
+
+class Unread(Struct, frozen=True, array_like=True, gc=False):
+    """What a leader has found from a group's position on."""
+
+    position: int
+    """The committed offset, or the offset at which a consumer without a commit has begun."""
+    waits: bool | None
+    """Whether a readable record waits, or None if the leader can't say yet."""
+    offset: int
+    """The offset of that record. Without one, the offset at which the next search continues."""
+    timestamp_ms: int | None
+    log_version: tuple[int, int]
+    """Changes whenever the log may have lost a record in its middle or at its end."""
+    is_told: bool = False
+    """Whether `position` is where a node has told the consumer to begin."""
+
+
+class TimeLag(NamedTuple):
+    """A group's lag in time. A figure is 0 if no record waits, and None if it is unknown."""
+
+    oldest_age_ms: int | None = None
+    stalled_ms: int | None = None
+
+
+class StandstillCopy(Struct, frozen=True, array_like=True, gc=False):
+    """A `Standstill` with durations instead of times, which mean the same on another broker."""
+
+    topic_id: UUID
+    partition: int
+    committed: int | None
+    position: int
+    stalled_ms: int
+    seen_ms: int
+    absent_ms: int | None
+
+
+@dataclass(slots=True, eq=False)
+class Standstill:
+    """The state of one partition of a group, for as long as the committed offset stays the same."""
+
+    topic_id: UUID
+    committed: int | None
+    position: int | None
+    """The committed offset. Without a commit it is where the consumer has begun, or None before the first response."""
+    has_history: bool = False
+    """Whether the partition was observed before the last observation. Otherwise records may have waited for long."""
+    commit_timestamp_ms: int | None = None
+    """It is only compared with the next one, to notice a consumer that commits without being a member."""
+    told_generation: int | None = None
+    """Without a commit: the group's generation in which the leader has named the consumer's start."""
+    unread: Unread | None = None
+    is_known: bool = False
+    """Whether the last question got a response that says if records wait."""
+    observed_ms: float = 0.0
+    waiting_since_ms: float | None = None
+    attended_since_ms: float = 0.0
+    attended_at_ms: float | None = None
+    """When a consumer was last seen while records waited."""
+
+    def observe(self, unread: Unread | None, *, is_attended: bool, now_ms: float) -> None:
+        """Take a leader's response, or None if it has not responded. The times outlast a missing response."""
+        self.is_known = unread is not None and unread.waits is not None
+        if unread is None:
+            return
+        self.has_history = self.has_history or self.unread is not None
+        self.unread = unread
+        self.observed_ms = now_ms
+        if unread.position != self.position or unread.waits is False:
+            self.position = unread.position
+            self.waiting_since_ms = None
+            self.attended_at_ms = None
+        if not unread.waits:
+            return
+        if self.waiting_since_ms is None:
+            self.waiting_since_ms = now_ms
+        if is_attended:
+            if not self.was_attended(now_ms):
+                self.attended_since_ms = now_ms
+            self.attended_at_ms = now_ms
+
+    @property
+    def unread_offset(self) -> int | None:
+        """The offset of the first record that waits, as far as it is known."""
+        return self.position if self.unread is None else self.unread.offset
+
+    def was_attended(self, now_ms: float) -> bool:
+        if self.attended_at_ms is None:
+            return False
+        return now_ms - self.attended_at_ms <= (HUNG_ABSENCE_MS if self._seen_ms >= HUNG_MS else ABSENCE_MS)
+
+    @property
+    def _seen_ms(self) -> int:
+        """The time from the first to the last sight of a consumer while records waited."""
+        return 0 if self.attended_at_ms is None else round(self.attended_at_ms - self.attended_since_ms)
+
+    def attended_ms(self, now_ms: float) -> int:
+        """Return how long records have waited for a consumer that had the partition."""
+        if not self.was_attended(now_ms):
+            return 0
+        return round(now_ms - self.attended_since_ms) if self._seen_ms >= HUNG_MS else self._seen_ms
+
+    def is_stuck(self, timeout_ms: int, now_ms: float) -> bool:
+        """Whether records have waited for a consumer for `timeout_ms`. A timeout of -1 turns the check off."""
+        return 0 < timeout_ms <= self.attended_ms(now_ms)
+
+    def has_read_all(self, committed: int, high_watermark: int) -> bool:
+        """Whether the offsets between these two are known to have no record that the group can read, now or later."""
+        unread = self.unread
+        if unread is None or unread.waits is not False or committed != self.committed:
+            return False
+        return unread.offset >= high_watermark
+
+    def time_lag(self, *, now_ms: float, wall_ms: int | None) -> TimeLag:
+        """Return the figures as of the last response. `wall_ms` is None if the time of day is not known."""
+        unread = self.unread
+        if unread is None or not self.is_known:
+            return TimeLag()
+        if self.waiting_since_ms is None:
+            is_start_guessed = self.committed is None and self.told_generation is None and unread.position > 0
+            return TimeLag() if is_start_guessed else TimeLag(0, 0)
+        stalled_ms = round(self.observed_ms - self.waiting_since_ms)
+        age_ms = None
+        if wall_ms is not None and unread.timestamp_ms is not None and unread.timestamp_ms <= wall_ms + AHEAD_MS_MAX:
+            age_ms = max(wall_ms - round(now_ms - self.observed_ms) - unread.timestamp_ms, stalled_ms)
+        return TimeLag(age_ms, stalled_ms if self.has_history else None)
+
+    def copy(self, partition: int, now_ms: float) -> StandstillCopy | None:
+        """Return what the next coordinator needs, or None if no record waits."""
+        if self.waiting_since_ms is None or self.position is None:
+            return None
+        return StandstillCopy(
+            topic_id=self.topic_id,
+            partition=partition,
+            committed=self.committed,
+            position=self.position,
+            stalled_ms=round(now_ms - self.waiting_since_ms),
+            seen_ms=self._seen_ms,
+            absent_ms=None if self.attended_at_ms is None else round(now_ms - self.attended_at_ms),
+        )
+
+
+def restored(copy: StandstillCopy, copied_ms: float) -> Standstill:
+    """Return the state of which `copy` was taken at the time `copied_ms` of this broker's clock."""
+    standstill = Standstill(copy.topic_id, copy.committed, copy.position, has_history=True)
+    standstill.waiting_since_ms = copied_ms - copy.stalled_ms
+    if copy.absent_ms is not None:
+        standstill.attended_at_ms = copied_ms - copy.absent_ms
+        standstill.attended_since_ms = standstill.attended_at_ms - copy.seen_ms
+    return standstill

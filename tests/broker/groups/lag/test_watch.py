@@ -1,0 +1,156 @@
+"""Which consumers make a partition stuck (G8), on a real node. The tests take the rounds, and move their clock."""
+
+import asyncio
+from contextlib import closing
+
+import pytest
+
+from broker.groups.lag import unread_records, watch
+from tests.api.kafka.harness.group_requests import coordinator
+from tests.api.kafka.harness.raw_client import RawClient
+from tests.cli.backups.sites import records, running_site
+from tests.waiting import until
+from wire.messages import ApiKey
+from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from wire.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+
+pytestmark = pytest.mark.ci
+EARLIEST, LATEST = -2, -1
+V2 = {"Content-Type": "application/vnd.kafka.v2+json"}
+
+
+class Scene:
+    """The group `g`, and the topic `t` with three records that are a day old."""
+
+    def __init__(self, site, kafka):
+        self.site = site
+        self.node = site.node
+        self.kafka = kafka
+        self.watch = site.node.coordinators.standstill_watch
+        self.ahead_ms = 0
+
+    def __getattr__(self, name):
+        return getattr(self.node, name)
+
+    @property
+    def clock(self):
+        return self
+
+    def monotonic_ms(self):
+        return self.node.clock.monotonic_ms() + self.ahead_ms
+
+    def wall_ms(self):
+        return self.node.clock.wall_ms()
+
+    async def after(self, minutes, each=lambda _: asyncio.sleep(0)):
+        """Take a round in each minute, and return the notices."""
+        for minute in range(minutes):
+            self.ahead_ms += 60_000
+            await each(minute)
+            await self.watch.take_round()
+        return " ".join(notice for notice in self.node.health().notices if "stuck" in notice)
+
+    async def beat(self, epoch):
+        fields = {"rebalance_timeout_ms": 9_000, "topic_partitions": [], "subscribed_topic_names": ["t"]}
+        request = ConsumerGroupHeartbeatRequest("g", "m", epoch, **({} if epoch else fields))
+        assert not (await self.kafka.ask(ApiKey.CONSUMER_GROUP_HEARTBEAT, request, 1)).error_code
+
+    async def begin_at(self, where):
+        topic = ListOffsetsTopic("t", [ListOffsetsPartition(partition_index=0, timestamp=where)])
+        await self.kafka.ask(ApiKey.LIST_OFFSETS, ListOffsetsRequest(replica_id=-1, topics=[topic]))
+
+    async def post(self, path, body):
+        async with self.site.cluster.client.post(self.site.cluster.url(path), json=body, headers=V2) as response:
+            assert response.status < 300, await response.text()
+
+    async def set_timeout(self, value, status=None):
+        path = "/groups/g/configs/consumer.stuck.timeout.ms"
+        await self.site.http("PUT", path, json={"value": value}, status=status)
+
+
+@pytest.fixture
+async def scene(tmp_path, monkeypatch):
+    monkeypatch.setattr(watch.StandstillWatch, "run", lambda _: asyncio.Event().wait())
+    monkeypatch.setattr(unread_records, "READING_S", 60)
+    async with running_site(tmp_path / "site") as site:
+        await site.create()
+        await site.write(records(b"a", b"b", b"c", age_ms=86_400_000))
+        with closing(await RawClient.connect(site.cluster.nodes[0].clients.port)) as kafka:
+            await coordinator(kafka)
+            made = Scene(site, kafka)
+            made.watch._node = made
+            await made.watch.take_round()
+            yield made
+
+
+async def test_a_repeated_commit_is_stuck_and_the_setting_and_a_commit_end_that(scene):
+    async def commit_again(_):
+        before_ms = scene.wall_ms()
+        await until(lambda: scene.wall_ms() > before_ms)
+        await scene.site.commit("g", 1)
+
+    assert await scene.after(16, commit_again) == ""
+    assert "group 'g' is stuck in t-0 at offset 1: records have waited 15 min" in await scene.after(1, commit_again)
+    assert scene.site.node.health().healthy
+    for value, is_stuck in [("-1", False), ("3600000", False), ("60000", True)]:
+        await scene.set_timeout(value)
+        assert bool(await scene.after(0)) == is_stuck
+    await scene.set_timeout("0", status=400)
+    await scene.site.commit("g", 2)
+    assert await scene.after(0) == ""
+
+
+async def test_a_slow_replay_of_old_records_is_not_stuck(scene):
+    assert await scene.after(36, lambda minute: scene.site.commit("g", minute // 12)) == ""
+
+
+async def test_a_group_without_consumers_stalls_but_is_not_stuck(scene):
+    await scene.site.commit("g", 1)
+    assert await scene.after(21) == ""
+    summary = await scene.site.http("GET", "/consumer-groups/g/lag-summary")
+    assert (summary["stalled_ms"] // 60_000, summary["stuck_count"]) == (20, 0)
+    (of_topic,) = (await scene.site.http("GET", "/consumer-lags"))["data"]
+    assert (of_topic["stalled_ms"] // 60_000, of_topic["oldest_age_ms"] // 3_600_000) == (20, 24)
+
+
+async def test_a_member_that_no_round_ever_sees_is_stuck_without_a_commit(scene):
+    async def crash(minute):
+        if minute % 5 == 0:
+            await scene.beat(0)
+            await scene.begin_at(EARLIEST)
+            await scene.beat(-1)
+
+    assert "stuck in t-0 at offset 0: records have waited 15 min for its first commit" in await scene.after(16, crash)
+
+
+async def test_a_member_that_begins_at_the_end_is_stuck_only_on_a_new_record(scene):
+    await scene.beat(0)
+    await scene.begin_at(LATEST)
+    assert await scene.after(20) == ""
+    await scene.site.write(records(b"d"))
+    assert await scene.after(15) == ""
+    assert "stuck in t-0 at offset 3" in await scene.after(1)
+
+
+@pytest.mark.parametrize(("start", "is_stuck"), [("earliest", True), ("latest", False)])
+async def test_an_http_consumer_without_a_commit_is_stuck_if_it_began_before_the_records(scene, start, is_stuck):
+    await scene.post("/consumers/g", {"name": "i", "auto.offset.reset": start, "auto.commit.enable": False})
+    await scene.post("/consumers/g/instances/i/subscription", {"topics": ["t"]})
+    async with scene.site.cluster.client.get(scene.site.cluster.url("/consumers/g/instances/i/records?timeout=500")):
+        pass
+    assert ("stuck in t-0 at offset 0" in await scene.after(17)) == is_stuck
+
+
+async def test_an_http_consumer_that_assigns_its_partitions_is_stuck(scene):
+    await scene.site.commit("g", 2)
+    await scene.post("/consumers/g", {"name": "i"})
+    await scene.post("/consumers/g/instances/i/assignments", {"partitions": [{"topic": "t", "partition": 0}]})
+    assert "stuck in t-0 at offset 2" in await scene.after(16)
+
+
+async def test_groups_beyond_the_limit_are_counted(scene, monkeypatch):
+    monkeypatch.setattr(watch, "PARTITIONS_MAX", 2)
+    for group in "abc":
+        await scene.site.commit(group, 0)
+    await scene.after(1)
+    assert (len(scene.watch.observed_groups()), scene.watch.omitted_count) == (2, 1)
