@@ -32,7 +32,7 @@ COPY schemas schemas
 COPY wire wire
 # Without an index, the installation fails if pyproject.toml asks for anything that the lock file has not installed.
 RUN pip wheel --no-cache-dir --no-deps --no-build-isolation --wheel-dir /wheel . \
-    && pip --python /opt/kraft/bin/python install --no-index "$(ls /wheel/*.whl)[protobuf,s3]" \
+    && pip --python /opt/kraft/bin/python install --no-index "$(ls /wheel/*.whl)[parquet,protobuf,s3]" \
     && /opt/kraft/bin/kraft shims
 
 FROM ${PYTHON}

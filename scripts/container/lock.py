@@ -17,7 +17,7 @@ PROJECT = Path(__file__).resolve().parents[2]
 RUN_LOCK = "scripts/container/requirements.txt"
 BUILD_LOCK = "scripts/container/build-requirements.txt"
 CONSTRAINTS = "scripts/constraints.txt"
-EXTRAS = ("protobuf", "s3")
+EXTRAS = ("parquet", "protobuf", "s3")
 
 
 def image_python() -> str:
