@@ -41,7 +41,7 @@ ANSWERED_UP_TO_A_LIMIT = """
     /schemas /schemas/ids/{schema_id} /schemas/guids/{guid} /subjects/{subject} /subjects/{subject}/metadata
     /subjects/{subject}/versions /subjects/{subject}/versions/{version} /schemas:export /topics/{topic}/records:encode
     /subjects/{subject}/versions/{version}/referencedby /compatibility/subjects/{subject}/versions
-    /compatibility/subjects/{subject}/versions/{version}
+    /compatibility/subjects/{subject}/versions/{version} /topics/{topic}/records:decode
 """
 SHORT_ANSWERS = """
     /users:restore /share-groups/{group}/offsets:restore /quorum/voters/{broker_id}

@@ -1,5 +1,7 @@
 """The rights on schemas follow their topics, through references and through decoded records too."""
 
+import base64
+
 import aiohttp
 import pytest
 import pytest_asyncio
@@ -62,6 +64,17 @@ async def test_a_user_who_may_read_a_version_may_read_what_it_refers_to_and_no_m
     assert await api.ok("GET", f"/schemas/ids/{SHARED}/subjects", headers=ALICE) == []
     subjects = {one["subject"] for one in await api.ok("GET", "/schemas", headers=ALICE)}
     assert subjects & {"own-value", "shared", "secret-value"} == {"own-value"}
+
+
+async def test_payloads_are_decoded_only_with_a_schema_that_the_user_may_read(api):
+    path = f"{C}/topics/own/records:decode"
+    decoded = await api.ok("POST", path, json={"schema_id": OWN, "payloads": ["", "AA=="]}, headers=ALICE)
+    assert decoded["results"][0] == {"data": base64.b64encode(b'{"a":{}}').decode()}
+    assert "left after the end" in decoded["results"][1]["error"]
+    for schema_id in (SECRET, 99):
+        refused = await api("POST", path, json={"schema_id": schema_id, "payloads": [""]}, headers=ALICE)
+        assert refused.status == 404
+    assert (await api("POST", path, json={"payloads": []}, headers=ALICE)).status == 400
 
 
 async def test_naming_a_schema_does_not_reveal_it(api):

@@ -455,6 +455,13 @@ class Routes:
         return build(f"PUT /v3/clusters/-/share-groups/{segment(group)}", body=body, shapes=("kept_configs",))
 
     @route
+    def decode_records(self, topic: str, body: api_types.DecodeRequest) -> Call[api_types.DecodeResponse]:
+        """Decode keys or values to JSON by a schema."""
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/records:decode", body=body, shapes=("schema_id results",)
+        )
+
+    @route
     def delete_acls(
         self,
         *,
