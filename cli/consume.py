@@ -6,6 +6,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -34,7 +35,7 @@ CONTENT_OPTIONS: Final = frozenset(
 """The options that decide, with --format, what the files of an export contain."""
 
 
-@command(only_prints=True, formats=(*FORMATS, "csv"), needs={"--ignore-case": " ".join(FILTERS)})
+@command(only_prints=True, formats=(*FORMATS, "csv", "parquet"), needs={"--ignore-case": " ".join(FILTERS)})
 @click.argument("topics", metavar="TOPIC...", nargs=-1, required=True, shell_complete=complete_topics)
 @click.option(
     *("-o", "--offset", "span_text"),
@@ -169,6 +170,7 @@ def consume(
 
     \b
     Files for pandas, DuckDB and spreadsheets
+      --format parquet         typed columns, from the records' schemas
       --format json | ndjson   one array, or one document per line
       --format csv             a row for each record
       --json-values            keep JSON values as JSON, not as escaped text
@@ -178,6 +180,8 @@ def consume(
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     is_drain = drain or destination is not None
+    if invocation.format == "parquet":
+        _check_parquet(template_text, decode=decode, is_member=group_id is not None and not is_drain)
     _check_mode(group_id, destination, drain=drain, follow=follow, limit=limit, rebalance_timeout_s=rebalance_timeout_s)
     span = _span(span_text, from_beginning=from_beginning)
     if group_id is not None:
@@ -185,9 +189,13 @@ def consume(
     # A member commits what it has printed, so it can't hold its rows back until the end.
     will_end = is_drain or (group_id is None and not follow and (limit is not None or span is not None))
     table = TableOptions(exact_cells=exact_cells, bom=bom, is_whole=will_end and (json_values or decode))
-    new_printer = partial(Printer, invocation, template_text, table, json_values=json_values)
+    new_printer: Callable[..., Printer] = partial(Printer, invocation, template_text, table, json_values=json_values)
     partitions = _partitions(partitions_text) if partitions_text is not None else None
     client = HttpClient.of_one_cluster(invocation) if is_drain else HttpClient.of(invocation)
+    if invocation.format == "parquet" and destination is None:
+        from cli.records.parquet.printing import ParquetPrinter  # noqa: PLC0415 - it needs pyarrow
+
+        new_printer = partial(ParquetPrinter, invocation, client, table, json_values=json_values)
     reading = Reading(
         invocation=invocation,
         client=client,
@@ -214,6 +222,18 @@ def consume(
         from cli.records.consuming.printed_group import print_group  # noqa: PLC0415 - as above
 
         print_group(reading, group_id, new_printer(), rebalance_timeout_s)
+
+
+def _check_parquet(template_text: str | None, *, decode: bool, is_member: bool) -> None:
+    from cli.records.parquet.extra import require_pyarrow  # noqa: PLC0415 - other formats are printed sooner without it
+
+    if template_text is not None:
+        raise click.UsageError("-f can't be combined with --format parquet.")
+    if decode:
+        raise click.UsageError("--format parquet always decodes: leave out --decode.")
+    if is_member:
+        raise click.UsageError("-g with --format parquet needs --to or --drain, to commit only complete files.")
+    require_pyarrow()
 
 
 def _check_mode(
@@ -275,8 +295,15 @@ def _export(
         extension="txt" if has_template or invocation.format in ("text", "wide") else invocation.format,
         new_stretch=partial(export_files.PrintedStretch, lambda out: new_printer(out=out)),
     )
-    destination = export.Destination(url_text, file_format, _export_settings(invocation, reading.span))
-    export.export_topics(reading, group_id, destination)
+    with ExitStack() as reports:
+        if invocation.format == "parquet":
+            from cli.records.parquet import stretch, tables  # noqa: PLC0415 - they need pyarrow
+
+            shared = tables.ParquetTables(reading.client, invocation.notice)
+            reports.callback(shared.report)
+            file_format = file_format._replace(new_stretch=partial(stretch.ParquetStretch, shared))
+        destination = export.Destination(url_text, file_format, _export_settings(invocation, reading.span))
+        export.export_topics(reading, group_id, destination)
 
 
 def _export_settings(invocation: Invocation, span: Span | None) -> dict[str, str]:

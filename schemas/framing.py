@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple, TypeAlias
 from uuid import UUID
 
+from schemas.model import DEPTH_MAX
+
 PREFIX_BYTES: Final = 5
 GUID_PREFIX_BYTES: Final = 17
 KEY_HEADER: Final = "__key_schema_id"
@@ -60,6 +62,31 @@ def with_schema_id(
                 *headers[index + 1 :],
             )
     return prefix_of(schema_id) + content[PREFIX_BYTES:], tuple(headers)
+
+
+def message_indexes(payload: bytes) -> tuple[list[int], int] | None:
+    """Return the indexes of a Protobuf payload's message type, and the position after them. None if it lacks them."""
+    try:
+        count, at = _read_index(payload, 0)
+        if not 0 <= count <= DEPTH_MAX:
+            return None
+        indexes = []
+        for _ in range(count):
+            index, at = _read_index(payload, at)
+            indexes.append(index)
+    except ValueError:
+        return None
+    return indexes or [0], at
+
+
+def _read_index(payload: bytes, start: int) -> tuple[int, int]:
+    """Read the zigzag varint at `start`. Return its value and the position after it, or raise ValueError."""
+    value = 0
+    for count, byte in enumerate(payload[start : start + 5]):
+        value |= (byte & 0x7F) << 7 * count
+        if byte < 0x80:
+            return (value >> 1) ^ -(value & 1), start + count + 1
+    raise ValueError
 
 
 def name_of(schema: SchemaKey) -> str:

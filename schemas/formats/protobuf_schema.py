@@ -31,7 +31,8 @@ from schemas.formats.protobuf_normal_form import normal_form
 from schemas.formats.protobuf_printer import print_file
 from schemas.formats.protobuf_value_types import ProtobufTypes
 from schemas.formats.protobuf_values import ProtobufValues
-from schemas.model import BUILT_IN_FILES, DEPTH_MAX, Definition, SchemaFile
+from schemas.framing import message_indexes
+from schemas.model import BUILT_IN_FILES, Definition, SchemaFile
 from schemas.value_types import SchemaTypes
 
 OWN_NAME: Final = "registered schema.proto"
@@ -177,14 +178,10 @@ class ProtobufSchema(ParsedSchema):
 
     def _read(self, payload: bytes) -> Any:
         """Parse a payload, which has the number of indexes, the indexes of the message type, and then the message."""
-        count, at = _read_index(payload, 0)
-        if not 0 <= count <= DEPTH_MAX:
+        if (found := message_indexes(payload)) is None:
             raise MismatchError("the payload does not begin with the indexes of a message")
-        indexes = []
-        for _ in range(count):
-            index, at = _read_index(payload, at)
-            indexes.append(index)
-        message = self._new_message(indexes or [0])
+        indexes, at = found
+        message = self._new_message(indexes)
         try:
             message.ParseFromString(payload[at:])
         except DecodeError:
@@ -240,13 +237,3 @@ def _read_options(pool: Any, options: Any) -> Any:
         if extension.message_type is not None:
             message_factory.GetMessageClass(extension.message_type)
     return message_factory.GetMessageClass(kind).FromString(options.SerializeToString())
-
-
-def _read_index(payload: bytes, start: int) -> tuple[int, int]:
-    """Read the zigzag varint at `start`. Return its value and the position after it."""
-    value = 0
-    for count, byte in enumerate(payload[start : start + 5]):
-        value |= (byte & 0x7F) << 7 * count
-        if byte < 0x80:
-            return (value >> 1) ^ -(value & 1), start + count + 1
-    raise MismatchError("the payload does not begin with the indexes of a message")

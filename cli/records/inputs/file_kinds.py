@@ -12,10 +12,7 @@ from kraft_log.core.access.saved_text import MARKED_ENCODINGS
 from wire.file_magics import AVRO, MAGICS, OFFICE, PARQUET, ZIP, binary_file_of, may_become_magic
 
 PRINTED_RECORD: Final = re.compile(rb'\{"(topic_name": ?"|topic":"[\w.-]+","partition":|event":"start","id":"\d)')
-_PARQUET: Final = (
-    """for a record of each row, use duckdb -c "COPY (FROM 'FILE') TO '/dev/stdout' (FORMAT json)" | """
-    "kraft produce TOPIC --input json"
-)
+_PARQUET: Final = "for a record of each row, use kraft produce TOPIC --input parquet < FILE"
 _WORKBOOK: Final = "save the sheet as CSV, and use kraft produce TOPIC --input csv < FILE"
 _WAYS: Final = {
     PARQUET: _PARQUET,
@@ -24,7 +21,14 @@ _WAYS: Final = {
     AVRO: "for its records, use fastavro FILE | kraft produce TOPIC --input json",
 }
 """How to produce the records of each kind of binary file that has no unpacker."""
-_INPUTS: Final = {".csv": "csv", ".tsv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json"}
+_INPUTS: Final = {
+    ".csv": "csv",
+    ".parquet": "parquet",
+    ".tsv": "csv",
+    ".json": "json",
+    ".jsonl": "json",
+    ".ndjson": "json",
+}
 
 
 def read_head(descriptor: int, size_bytes: int) -> bytes:

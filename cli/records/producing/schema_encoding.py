@@ -12,6 +12,7 @@ from cli.records.inputs.line_runs import InputRun, RunSplitter
 from cli.records.schema_types import fetch_types
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
+from kraft_log.core.producing.write_plan import RUN_BYTES
 from schemas.framing import KEY_HEADER, VALUE_HEADER
 
 if TYPE_CHECKING:
@@ -35,8 +36,24 @@ class SchemaEncoder:
         # This fixes the schema id, and reports a missing subject before the operator types the first line.
         self._encode([])
 
+    @property
+    def schema_id(self) -> int:
+        return self._choice["schema_id"] or 0
+
     def types(self) -> SchemaTypes:
-        return fetch_types(self._client, self._topic, self._choice["schema_id"] or 0)
+        return fetch_types(self._client, self._topic, self.schema_id)
+
+    def encode_each(self, documents: list[bytes]) -> Iterator[bytes | str]:
+        """Yield each document's encoded bytes, or a text that says why it does not fit."""
+        if len(documents) > 1 and sum(map(len, documents)) > 2 * RUN_BYTES:
+            yield from self.encode_each(documents[: len(documents) // 2])
+            yield from self.encode_each(documents[len(documents) // 2 :])
+            return
+        for result in self._encode(documents):
+            if "error" in result:
+                yield f"the {self._part} does not fit schema {self.schema_id}: {result['error']}"
+            else:
+                yield base64.b64decode(result["data"])
 
     def encode_all(self, runs: Iterator[InputRun]) -> Iterator[InputRun]:
         """Yield the runs with their keys or values encoded.
@@ -47,16 +64,15 @@ class SchemaEncoder:
             lines = list(run)
             failure = None
             contents = [getattr(line, self._part) for line in lines]
-            results = iter(self._encode([content for content in contents if content is not None]))
+            results = self.encode_each([content for content in contents if content is not None])
             for index, line in enumerate(lines):
                 if contents[index] is None:
                     continue
-                if "error" in (result := next(results)):
-                    reason = f"the {self._part} does not fit schema {self._choice['schema_id']}: {result['error']}"
+                if isinstance(result := next(results), str):
                     lines = lines[:index]
-                    failure = Failure(printable(f"{self._noun} {line.number}: {reason}"))
+                    failure = Failure(printable(f"{self._noun} {line.number}: {result}"))
                     break
-                encoded: dict[str, Any] = {self._part: base64.b64decode(result["data"])}
+                encoded: dict[str, Any] = {self._part: result}
                 if line.headers:  # a decoded record still names its former schema there, which readers would prefer
                     former = KEY_HEADER if self._part == "key" else VALUE_HEADER
                     encoded["headers"] = tuple(header for header in line.headers if header[0] != former)

@@ -1,0 +1,154 @@
+"""Finds the schemas that keys and values name, and decodes their payloads to cells.
+
+A key or value that can't be decoded is no error, because the export keeps its bytes. But a registry that can't be asked
+is one, because the same records would otherwise look different the next time.
+"""
+
+from __future__ import annotations
+
+import base64
+from dataclasses import dataclass
+from functools import cached_property
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import msgspec
+
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.records.parquet.avro_cells import UNREAD, avro_reader, read_cells
+from cli.records.parquet.columns import Column, column_of, schema_type_of, whole
+from cli.records.parquet.json_cells import JsonCells, encode_exactly, parse_exactly
+from cli.records.schema_types import fetch_types
+from schemas.framing import Frame, SchemaKey, message_indexes, name_of
+from schemas.model import NUMBER_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from kraft_log.api_types import DecodeRequest
+    from schemas.value_types import SchemaTypes
+
+UNKNOWN_SCHEMAS_MAX: Final = 1_000
+"""After so many, no further schema is looked up. Binary values that begin with a zero could each cost a request."""
+_UNUSABLE: Final = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.UNPROCESSABLE_ENTITY)
+
+
+class Decoded(NamedTuple):
+    """The result for several payloads. The keys of the dicts are indexes in `cells`."""
+
+    cells: list[Any]
+    rests: dict[int, bytes]
+    """The JSON for `record_columns.REST`, where a cell does not hold its payload exactly."""
+    errors: dict[int, str]
+    """Why a payload has no cell."""
+
+
+@dataclass(eq=False)
+class Decoder:
+    """Decodes the payloads of one schema, or with Protobuf of one of its messages."""
+
+    client: HttpClient
+    topic: str
+    schema_id: int
+    column: Column
+    schema_type: str
+    is_spread: bool
+    """Whether the fields of the payload get a column each."""
+
+    @cached_property
+    def _json_cells(self) -> JsonCells:
+        return JsonCells(self.column)
+
+    @cached_property
+    def _read_avro(self) -> Any:
+        return avro_reader(self.column) if self.schema_type == "AVRO" else None
+
+    def decode(self, contents: Sequence[bytes], start: int) -> Decoded:
+        """Decode the payloads that begin at `start` in each of `contents`."""
+        cells = read_cells(self._read_avro, contents, start) if self._read_avro else [UNREAD] * len(contents)
+        decoded = Decoded(cells, {}, {})
+        unread = [index for index, cell in enumerate(cells) if cell is UNREAD]
+        for index, document in zip(unread, self._documents([contents[at][start:] for at in unread]), strict=True):
+            cells[index] = None
+            if isinstance(document, str):
+                decoded.errors[index] = document
+            else:
+                self._convert(document, index, decoded)
+        return decoded
+
+    def _documents(self, payloads: list[bytes]) -> Iterator[bytes | str]:
+        """Yield the JSON of each payload, or why it has none."""
+        if self.schema_type == "JSON":
+            yield from payloads
+            return
+        texts = [base64.b64encode(payload).decode() for payload in payloads]
+        api = self.client.api.using(patient=True)
+        while texts:
+            results = api.decode_records(self.topic, {"schema_id": self.schema_id, "payloads": texts})["results"]
+            for result in results:
+                yield result["error"] if "error" in result else base64.b64decode(result["data"])
+            texts = texts[len(results) :]
+
+    def _convert(self, document: bytes, index: int, decoded: Decoded) -> None:
+        try:
+            value = parse_exactly(document)
+        except (msgspec.DecodeError, ValueError, ArithmeticError, RecursionError) as error:
+            decoded.errors[index] = f"it is not JSON: {error}"
+            return
+        if not self.is_spread:
+            decoded.cells[index], is_exact = self._json_cells.cell(value)
+            if not is_exact:
+                decoded.rests[index] = encode_exactly(value)
+        elif isinstance(value, dict):
+            decoded.cells[index], rest = self._json_cells.fields(value)
+            if rest:
+                decoded.rests[index] = encode_exactly(rest)
+        else:
+            decoded.errors[index] = "it is not an object"
+
+
+class Decoders:
+    """The decoders of one command. Each schema is looked up once."""
+
+    def __init__(self, client: HttpClient) -> None:
+        self._client = client
+        self._schemas: dict[tuple[str, SchemaKey], tuple[int, SchemaTypes] | str] = {}
+        self._unknown_count = 0
+        self._decoders: dict[tuple[str, str, int, int], Decoder] = {}
+
+    def find(self, topic: str, part: str, frame: Frame) -> Decoder | str:
+        """Return the decoder for a key or value, or why it has none. `part` is "key" or "value"."""
+        found = self._schemas.get((topic, frame.schema)) or self._look_up(topic, frame.schema)
+        if isinstance(found, str):
+            return found
+        schema_id, types = found
+        root: int | None = types.root
+        if types.messages:
+            indexes, _ = message_indexes(frame.payload) or ([], 0)
+            root = types.messages.get(".".join(map(str, indexes)))
+        if root is None:
+            return f"it names no message of schema {schema_id}"
+        key = topic, part, schema_id, root
+        if key not in self._decoders:
+            column = column_of(types, root)
+            is_spread = part == "value" and column.kind == "record" and not column.branches
+            column = column if is_spread else whole(column)
+            self._decoders[key] = Decoder(self._client, topic, schema_id, column, schema_type_of(types), is_spread)
+        return self._decoders[key]
+
+    def _look_up(self, topic: str, key: SchemaKey) -> tuple[int, SchemaTypes] | str:
+        if self._unknown_count >= UNKNOWN_SCHEMAS_MAX or (isinstance(key, int) and key > NUMBER_MAX):
+            return f"{name_of(key)} is unknown"
+        try:
+            schema_id = key if isinstance(key, int) else self._id_of(topic, str(key))
+            self._schemas[topic, key] = schema_id, fetch_types(self._client, topic, schema_id)
+        except RequestFailure as failure:
+            if failure.status not in _UNUSABLE:
+                raise
+            self._unknown_count += 1
+            self._schemas[topic, key] = failure.message
+        return self._schemas[topic, key]
+
+    def _id_of(self, topic: str, guid: str) -> int:
+        request: DecodeRequest = {"schema_guid": guid, "payloads": []}
+        return self._client.api.decode_records(topic, request)["schema_id"]

@@ -1,0 +1,286 @@
+"""`kraft produce --input parquet`: makes a record of each row. The rows of our own export become the records they were.
+
+There are two steps, and `Resumption` works between them. So what `--resume` compares are the rows themselves, and not
+their records, which would differ after the user has registered a schema that fits a refused row.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+from itertools import compress, pairwise
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from cli.records.inputs.line_runs import InputRun, Line, RunSplitter
+from cli.records.parquet import record_columns
+from cli.records.parquet.arrays import members_of, row_bytes
+from cli.records.parquet.avro_rows import avro_contents
+from cli.records.parquet.columns import column_of, schema_type_of
+from cli.records.parquet.input_file import InputFile
+from cli.records.parquet.json_rows import UnfitValueError, json_values, text_of
+from cli.terminal.failure import Failure
+from cli.terminal.plain_text import printable
+from schemas.framing import KEY_HEADER, VALUE_HEADER, frame_of, prefix_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping
+
+    from cli.records.inputs.record_times import TimeField
+    from cli.records.producing.schema_encoding import SchemaEncoder
+
+Headers = tuple[tuple[str, bytes | None], ...]
+
+_SCHEMA_OPTIONS: Final = {"key": "--key-schema", "value": "--schema"}
+_SCHEMA_HEADERS: Final = {"key": KEY_HEADER, "value": VALUE_HEADER}
+_EXPORTED_TYPES: Final = {
+    record_columns.PARTITION: pa.int32(),
+    record_columns.TOMBSTONE: pa.bool_(),
+    record_columns.HEADERS: pa.list_(pa.struct([("name", pa.string()), ("value", pa.binary())])),
+    **dict.fromkeys(record_columns.RAW.values(), pa.binary()),
+    **dict.fromkeys(record_columns.REST.values(), pa.string()),
+    **dict.fromkeys(record_columns.SCHEMA_ID.values(), pa.int32()),
+}
+"""The types to which the columns of an export are cast, because a tool that has rewritten it may have changed them."""
+_NO_FIELDS: Final = pa.scalar({}, pa.struct([]))
+_decode_fields: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+@dataclass(frozen=True, slots=True)
+class ParquetOptions:
+    key_field: str | None
+    time_field: TimeField | None
+    encoders: Mapping[str, SchemaEncoder]
+    """The encoder for each of "key" and "value" that has a schema."""
+
+
+class _Contents:
+    """Converts columns to keys or to values, with a schema or as JSON."""
+
+    def __init__(self, part: str, encoder: SchemaEncoder | None) -> None:
+        self._part = part
+        self._encoder = encoder
+        types = None if encoder is None else encoder.types()
+        self._column = None if types is None else column_of(types, types.root)
+        self._is_avro = types is not None and schema_type_of(types) == "AVRO"
+
+    def of_typed(self, array: pa.Array, name: str, rests: pa.Array | None = None) -> list[bytes]:
+        """Convert the items of the column `name`, which is empty for whole rows."""
+        has_rests = rests is not None and rests.null_count < len(rests)
+        if self._is_avro and self._encoder and self._column and not has_rests:
+            contents = avro_contents(array, self._column, prefix_of(self._encoder.schema_id))
+            if contents is not None:
+                return contents
+        values = json_values(array, self._column, name)
+        if rests is not None and has_rests:
+            for index, rest in enumerate(json_values(rests.cast(pa.json_()), None, record_columns.REST[self._part])):
+                if rest is not None:
+                    values[index] = rest if name else values[index] | _fields_in(rest)
+        if self._part == "key" and self._encoder is None:
+            return [text_of(value).encode() for value in values]
+        return self.of_texts(list(map(msgspec.json.encode, values)))
+
+    def of_texts(self, texts: list[bytes]) -> list[bytes]:
+        if self._encoder is None:
+            return texts
+        contents = []
+        for result in self._encoder.encode_each(texts):
+            if isinstance(result, str):
+                raise UnfitValueError(result)
+            contents.append(result)
+        return contents
+
+
+def _fields_in(rest: msgspec.Raw) -> dict[str, msgspec.Raw]:
+    try:
+        return _decode_fields(rest)
+    except msgspec.ValidationError:
+        raise UnfitValueError(f"{record_columns.REST['value']} is not an object") from None
+
+
+class ParquetInput:
+    """Reads one file. Rows are numbered from 1."""
+
+    def __init__(self, descriptor: int, options: ParquetOptions, notice: Callable[[str], None]) -> None:
+        self._file = InputFile(descriptor)
+        self._options = options
+        self._notice = notice
+        self._noticed: set[str] = set()
+        self._held: deque[tuple[int, pa.StructArray]] = deque()
+        """The batches between the two steps, each with the number of its first row."""
+        self._contents = {part: _Contents(part, options.encoders.get(part)) for part in ("key", "value")}
+        names = self._file.type.names
+        self._is_export = record_columns.TOMBSTONE in names and record_columns.RAW["value"] in names
+        time_name = None if options.time_field is None else options.time_field.name
+        for option, name in (("--key-field", options.key_field), ("--time-field", time_name)):
+            if name is not None and name not in names:
+                listed = ", ".join(names)[:200]
+                raise Failure(printable(f"the file has no column {name!r} for {option}: it has {listed}"))
+
+    def rows(self, first_wanted: int) -> Iterator[InputRun]:
+        """Yield runs whose values stand for the rows. `records` takes those of them from row `first_wanted` on."""
+        first = 1
+        for batch in self._file.batches():
+            numbers = range(first, first + len(batch))
+            if numbers.stop > first_wanted:
+                self._held.append((first, batch))
+            yield InputRun(numbers, None, row_bytes(batch).to_pylist())
+            first = numbers.stop
+
+    def records(self, runs: Iterator[InputRun]) -> Iterator[InputRun]:
+        """Yield the records for the runs of `rows`. If a row is unfit, yield those before it, and raise Failure."""
+        for run in runs:
+            while self._held[0][0] + len(self._held[0][1]) <= run.numbers[0]:
+                self._held.popleft()
+            first, batch = self._held[0]
+            if len(run) < len(batch):
+                batch = batch.take([number - first for number in run.numbers])
+            for converted in self._convert(run, batch):
+                splitter = RunSplitter()
+                yield from splitter.add(converted)
+                if not splitter.is_empty:
+                    yield splitter.take()
+
+    def _convert(self, run: InputRun, batch: pa.StructArray) -> Iterator[InputRun]:
+        """Whole columns are converted at once, so the unfit row is found by halving the batch."""
+        try:
+            converted = self._records_of(run, batch)
+        except (UnfitValueError, pa.ArrowInvalid, pa.ArrowNotImplementedError, pa.ArrowTypeError) as error:
+            if len(run) == 1:
+                raise Failure(printable(f"row {run.numbers[0]}: {error}")) from None
+        else:
+            yield converted
+            return
+        for half in (slice(len(run) // 2), slice(len(run) // 2, None)):
+            yield from self._convert(run[half], batch[half])
+
+    def _records_of(self, run: InputRun, batch: pa.StructArray) -> InputRun:
+        options = self._options
+        columns = dict(zip(batch.type.names, batch.flatten(), strict=True))
+        keys: list[Any] | None = None
+        if options.key_field is not None:
+            array = columns[options.key_field]
+            keys = [None] * len(batch)
+            _fill(keys, array.is_valid(), self._keys_of(array.drop_null(), options.key_field))
+        times_ms = None
+        if options.time_field is not None:
+            times_ms = _field_times_ms(columns[options.time_field.name], options.time_field)
+        elif self._is_export and record_columns.TIMESTAMP in columns:
+            times_ms = _milliseconds(columns[record_columns.TIMESTAMP])
+        nothing = [None] * len(batch)
+        if self._is_export:
+            return InputRun.of(self._exported_lines(run, columns, keys, times_ms or nothing))
+        values = self._contents["value"].of_typed(batch, "")
+        if times_ms is None and (keys is None or None not in keys):
+            return InputRun(run.numbers, keys, values)
+        return InputRun.of(list(map(Line, run.numbers, keys or nothing, values, [()] * len(run), times_ms or nothing)))
+
+    def _keys_of(self, array: pa.Array, name: str) -> list[bytes]:
+        is_as_is = array.type in (pa.string(), pa.binary()) or pa.types.is_integer(array.type)
+        if not is_as_is or "key" in self._options.encoders:
+            return self._contents["key"].of_typed(array, name)
+        contents = array.cast(pa.string()) if pa.types.is_integer(array.type) else array
+        keys: list[bytes] = contents.cast(pa.binary()).to_pylist()
+        return keys
+
+    def _exported_lines(
+        self, run: InputRun, columns: dict[str, pa.Array], keys: list[Any] | None, times_ms: list[Any]
+    ) -> list[Line]:
+        for name, arrow in _EXPORTED_TYPES.items():
+            found = columns.get(name, pa.nulls(len(run)))
+            columns[name] = (found.storage if found.type == pa.json_() else found).cast(arrow)
+        headers = _headers_of(columns[record_columns.HEADERS])
+        if keys is None:
+            keys = self._exported("key", columns, headers)
+        else:
+            _remove_schema_header("key", headers, [True] * len(run))
+        values = self._exported("value", columns, headers)
+        partitions = columns[record_columns.PARTITION].to_pylist()
+        if min(filter(None, partitions), default=0) < 0:
+            raise UnfitValueError(f"{record_columns.PARTITION} is negative")
+        return list(map(Line, run.numbers, keys, values, headers, times_ms, partitions))
+
+    def _exported(self, part: str, columns: dict[str, pa.Array], headers: list[Headers]) -> list[bytes | None]:
+        """Return the keys or the values of an export. Each is either raw, or text, or typed, or null."""
+        name = record_columns.CONTENT[part]
+        raws = columns[record_columns.RAW[part]]
+        contents: list[bytes | None] = raws.to_pylist()
+        if raws.null_count < len(raws) and any(frame_of(raw, (), is_key=False) for raw in filter(None, contents)):
+            self._notice_once(f"A {part} that the export has not decoded keeps its bytes, with its old schema id.")
+        array = columns.get(name, pa.nulls(len(raws)))
+        has_schema = columns[record_columns.SCHEMA_ID[part]].is_valid()
+        is_text = pc.and_(pc.and_not(array.is_valid(), has_schema), array.type == pa.string())
+        is_typed = pc.and_not(pc.or_(has_schema, array.is_valid()), is_text)
+        if part == "value":
+            is_tombstone = columns[record_columns.TOMBSTONE].fill_null(fill_value=False)
+            is_text = pc.and_not(is_text, is_tombstone)
+            is_typed = pc.invert(pc.or_(is_text, is_tombstone))
+        if is_text.true_count:
+            _fill(contents, is_text, self._contents[part].of_texts(array.filter(is_text).cast(pa.binary()).to_pylist()))
+        is_typed = pc.and_(is_typed, raws.is_null())
+        if not is_typed.true_count:
+            return contents
+        if part not in self._options.encoders:
+            option = _SCHEMA_OPTIONS[part]
+            self._notice_once(f"The {part}s had a schema, and are now written as JSON. To encode them, add {option}.")
+        fields = {record_columns.field_name(own): columns[own] for own in columns if own not in record_columns.NAMES}
+        if part == "value" and (fields or name not in columns):
+            name = ""
+            array = pa.StructArray.from_arrays(fields.values(), fields) if fields else pa.repeat(_NO_FIELDS, len(raws))
+        rests = columns[record_columns.REST[part]].filter(is_typed)
+        _fill(contents, is_typed, self._contents[part].of_typed(array.filter(is_typed), name, rests))
+        _remove_schema_header(part, headers, is_typed.to_pylist())
+        return contents
+
+    def _notice_once(self, text: str) -> None:
+        if text not in self._noticed:
+            self._noticed.add(text)
+            self._notice(text)
+
+
+def _milliseconds(array: pa.Array) -> list[int | None]:
+    if not pa.types.is_timestamp(array.type):
+        raise UnfitValueError(f"{record_columns.TIMESTAMP} has the type {array.type}: name it with --time-field")
+    times_ms: list[int | None] = array.cast(pa.timestamp("ms", "UTC"), safe=False).view(pa.int64()).to_pylist()
+    return times_ms
+
+
+def _field_times_ms(array: pa.Array, field: TimeField) -> list[int | None]:
+    try:
+        if pa.types.is_timestamp(array.type) and array.type.tz and not array.null_count:
+            # Such a column needs no parsing, so it is enough to check its earliest and its latest time.
+            for extreme in pc.min_max(array).values():
+                field.timestamp_ms(json_values(pa.array([extreme]), None, field.name)[0])
+            return _milliseconds(array)
+        values = json_values(array, None, field.name)
+        return [field.timestamp_ms(None if value is None else text_of(value)) for value in values]
+    except ValueError as error:
+        raise UnfitValueError(str(error)) from None
+
+
+def _fill(contents: list[Any], mask: pa.Array, some: list[bytes]) -> None:
+    """Put `some` into the positions of `contents` at which the mask is true."""
+    if len(some) == len(contents):
+        contents[:] = some
+        return
+    for index, content in zip(compress(range(len(contents)), mask.to_pylist()), some, strict=True):
+        contents[index] = content
+
+
+def _headers_of(array: pa.Array) -> list[Headers]:
+    members, offsets = members_of(array)
+    names, values = members.flatten()
+    if names.null_count:
+        raise UnfitValueError(f"{record_columns.HEADERS} has a header without a name")
+    pairs = tuple(zip(names.to_pylist(), values.to_pylist(), strict=True))
+    return [pairs[start:end] for start, end in pairwise(offsets.to_pylist())]
+
+
+def _remove_schema_header(part: str, headers: list[Headers], are_converted: list[bool]) -> None:
+    """Remove the header that names the former schema, because readers would decode the new content with it."""
+    if any(headers):
+        for index in compress(range(len(headers)), are_converted):
+            headers[index] = tuple(header for header in headers[index] if header[0] != _SCHEMA_HEADERS[part])

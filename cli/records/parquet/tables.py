@@ -1,0 +1,204 @@
+"""`kraft consume --format parquet`: collects records, and writes them as one Parquet file.
+
+A table first keeps its records on disk, and only learns their types. So a late record can still add a column. The file
+is then written in row groups, of which only one is in memory.
+"""
+
+from __future__ import annotations
+
+import gc
+import io
+from collections import Counter
+from contextlib import contextmanager
+from functools import cache
+from itertools import accumulate, chain
+from operator import itemgetter, not_
+from typing import TYPE_CHECKING, BinaryIO, Final, Self
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from cli.records.parquet import record_columns
+from cli.records.parquet.columns import TypeConflictError, columns_count
+from cli.records.parquet.contents import ContentColumns
+from cli.records.parquet.decoding import Decoders
+from cli.records.parquet.spool import Chunk, Spool
+from cli.terminal.plain_text import printable
+from cli.terminal.rendering import count
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from cli.client.http_client import HttpClient
+    from cli.records.outputs.record_format import ConsumedRecords
+    from cli.records.parquet.decoding import Decoder
+
+ROW_GROUP_BYTES: Final = 32 << 20
+CHUNK_RECORDS_MAX: Final = 10_000
+CHUNK_CELLS_MAX: Final = 500_000
+"""Limits the records of a chunk if the table is wide, because a null of one byte takes far more as a cell."""
+_PARTS: Final = ("key", "value")
+
+
+class ParquetTables:
+    """What the tables of one command share: the schemas, and the count of the keys and values that are not decoded."""
+
+    def __init__(self, client: HttpClient, notice: Callable[[str], None]) -> None:
+        self._notice = notice
+        self._decoders = Decoders(client)
+        self._undecoded = _Undecoded()
+
+    def new_table(self) -> ParquetTable:
+        return ParquetTable(self._decoders, self._undecoded)
+
+    def report(self) -> None:
+        """Say how many keys and values of the written tables are not decoded."""
+        for part, number in self._undecoded.counts.items():
+            self._notice(
+                printable(
+                    f"{count(number, part)} did not decode, so the column {record_columns.RAW[part]} has the bytes. "
+                    f"The first is {self._undecoded.firsts[part]}."
+                )
+            )
+
+
+class _Undecoded:
+    def __init__(self) -> None:
+        self.counts = Counter[str]()
+        self.firsts: dict[str, str] = {}
+
+    def add(self, part: str, chunk: Chunk, errors: dict[int, str]) -> None:
+        if errors:
+            at = min(errors)
+            location = f"offset {chunk.offsets[at]} of {chunk.topics[at]}-{chunk.partitions[at]}"
+            self.firsts.setdefault(part, f"at {location}: {errors[at]}")
+            self.counts[part] += len(errors)
+
+
+class ParquetTable:
+    """The records of one file. Its methods raise Failure if the registry can't be asked, or if the disk is full."""
+
+    def __init__(self, decoders: Decoders, undecoded: _Undecoded) -> None:
+        self.conflict = ""
+        """Why `add_fitting` has returned its first record."""
+        self._undecoded = undecoded
+        self._columns = {part: ContentColumns(decoders, part) for part in _PARTS}
+        self._spool = Spool()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        self._spool.close()
+
+    def add_fitting(self, records: ConsumedRecords) -> ConsumedRecords:
+        """Take the records whose types fit the table's, and return the others.
+
+        The keys and values must be the stored bytes. An empty table takes at least the first record.
+        """
+        of_keys = self._columns["key"].new_decoders(records.topic, records.keys, records.headers)
+        of_values = self._columns["value"].new_decoders(records.topic, records.values, records.headers)
+        are_taken = [True] * len(records)
+        include = cache(self._include)
+        for index in sorted(of_keys.keys() | of_values.keys()):
+            are_taken[index] = include(of_keys.get(index), of_values.get(index))
+        if taken := records.select(are_taken):
+            self._spool.add(taken)
+        return records.select(list(map(not_, are_taken)))
+
+    def _include(self, key: Decoder | None, value: Decoder | None) -> bool:
+        """Add the schemas of a record to the table's types, and return True. If either conflicts, add neither."""
+        additions = [(self._columns[part], own) for part, own in zip(_PARTS, (key, value), strict=True) if own]
+        for columns, decoder in additions:
+            try:
+                columns.type_with(decoder)
+            except TypeConflictError as conflict:
+                self.conflict = self.conflict or printable(f"with schema {decoder.schema_id}, {conflict}")
+                return False
+        for columns, decoder in additions:
+            columns.include(decoder)
+        return True
+
+    def write(self, file: BinaryIO) -> None:
+        """Decode the records, and write a complete file. After an error it lacks its footer, so nobody reads it."""
+        sink = _Sink(file)
+        schema = self._batch(Chunk([], [], [], [], [], [], [])).schema
+        with pq.ParquetWriter(sink, schema, compression="zstd", write_page_checksum=True) as writer:
+            try:
+                for row_group in self._row_groups():
+                    writer.write_table(pa.Table.from_batches(row_group))
+                    row_group.clear()
+            except BaseException:
+                sink.is_abandoned = True
+                raise
+
+    def _row_groups(self) -> Iterator[list[pa.RecordBatch]]:
+        width = sum(columns_count(columns.type) for columns in self._columns.values())
+        batches = []
+        size_bytes = 0
+        for chunk in self._spool.chunks(max(1, min(CHUNK_RECORDS_MAX, CHUNK_CELLS_MAX // width))):
+            with _without_collections():
+                batches.append(self._batch(chunk))
+            size_bytes += batches[-1].get_total_buffer_size()
+            if size_bytes >= ROW_GROUP_BYTES:
+                yield batches
+                batches = []
+                size_bytes = 0
+        if batches:
+            yield batches
+
+    def _batch(self, chunk: Chunk) -> pa.RecordBatch:
+        keys = self._columns["key"].convert(chunk.topics, chunk.keys, chunk.headers)
+        values = self._columns["value"].convert(chunk.topics, chunk.values, chunk.headers)
+        self._undecoded.add("key", chunk, keys.errors)
+        self._undecoded.add("value", chunk, values.errors)
+        times_ms: list[int | None] = list(chunk.timestamps_ms)
+        if min(chunk.timestamps_ms, default=0) < 0:  # such a record has no timestamp
+            times_ms = [time_ms if time_ms >= 0 else None for time_ms in chunk.timestamps_ms]
+        arrays = {
+            record_columns.TOPIC: pa.array(chunk.topics, pa.string()),
+            record_columns.PARTITION: pa.array(chunk.partitions, pa.int32()),
+            record_columns.OFFSET: pa.array(chunk.offsets, pa.int64()),
+            record_columns.TIMESTAMP: pa.array(times_ms, pa.timestamp("ms", "UTC")),
+            record_columns.HEADERS: _headers(chunk),
+            record_columns.TOMBSTONE: pa.array([value is None for value in chunk.values], pa.bool_()),
+        }
+        return pa.record_batch(values.arrays | keys.arrays | arrays)
+
+
+@contextmanager
+def _without_collections() -> Iterator[None]:
+    """Pause the garbage collector, which would take a third of the time to search a chunk's cells for cycles."""
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.enable()
+
+
+def _headers(chunk: Chunk) -> pa.Array:
+    """Return the headers as lists, and not as maps, because a record may have a name twice."""
+    headers = list(chain.from_iterable(chunk.headers))
+    names = pa.array(list(map(itemgetter(0), headers)), pa.string())
+    values = pa.array(list(map(itemgetter(1), headers)), pa.binary())
+    offsets = pa.array(list(accumulate(map(len, chunk.headers), initial=0)), pa.int32())
+    return pa.ListArray.from_arrays(offsets, pa.StructArray.from_arrays([names, values], ["name", "value"]))
+
+
+class _Sink(io.RawIOBase):
+    """Passes bytes on to a file until it is abandoned, because pyarrow writes the footer even after an error."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self.is_abandoned = False
+        self._file = file
+
+    def writable(self) -> bool:
+        return True
+
+    def write(self, data: bytes) -> int:  # type: ignore[override]  # pyarrow passes only bytes
+        if not self.is_abandoned:
+            self._file.write(data)
+        return len(data)

@@ -1,0 +1,215 @@
+"""`kraft consume --format parquet` against a real node."""
+
+import datetime as dt
+import sys
+import uuid
+from decimal import Decimal
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from cli.records.parquet.decoding import Decoder
+from cli.terminal.failure import Failure
+from tests.cli.parquet.harness.stored_records import framed, write
+from tests.schemas.examples import ENDLESS_NULLS, ORDER, ORDER_WITH_NOTE, closed, proto, record
+
+pytestmark = pytest.mark.long
+
+
+@pytest.mark.ci
+def test_avro_fields_and_the_records_own_fields_are_typed_columns(site):
+    schema = record(
+        ("total", {"type": "bytes", "logicalType": "decimal", "precision": 10, "scale": 2}),
+        ("day", {"type": "int", "logicalType": "date"}),
+        ("id", {"type": "string", "logicalType": "uuid"}),
+        ("sizes", {"type": "map", "values": {"type": "array", "items": ["int", "null"]}}),
+        ("_OFFSET", "string"),
+    )
+    value = {"total": Decimal("-1.50"), "day": dt.date(1969, 7, 20), "id": uuid.UUID(int=7), "_OFFSET": "own"}
+    topic = site.topic()
+    schema_id = site.register(f"{topic}-value", schema)
+    headers = [{"name": "h", "value": "1"}, {"name": "h", "value": None}]
+    content = framed(schema_id, schema, value | {"sizes": {"a": [1, None]}})
+    write(site, topic, {"key": "k", "value": content, "timestamp": 1_767_225_600_001, "headers": headers})
+    assert site.table(topic).to_pylist() == [
+        {
+            "total": Decimal("-1.50"),
+            "day": dt.date(1969, 7, 20),
+            "id": uuid.UUID(int=7),
+            "sizes": [("a", [1, None])],
+            "value._OFFSET": "own",
+            "_raw_value": None,
+            "_value_rest": None,
+            "_value_schema_id": schema_id,
+            "_key": "k",
+            "_raw_key": None,
+            "_topic": topic,
+            "_partition": 0,
+            "_offset": 0,
+            "_timestamp": dt.datetime(2026, 1, 1, 0, 0, 0, 1000, dt.UTC),
+            "_headers": [{"name": "h", "value": b"1"}, {"name": "h", "value": None}],
+            "_tombstone": False,
+        }
+    ]
+
+
+@pytest.mark.ci
+def test_value_without_a_schema_is_text_or_bytes(site):
+    topic = site.topic()
+    write(site, topic, "tea", "", b"\xff", {"key": b"\xfe", "value": None})
+    ended = site.export(topic)
+    table = pq.read_table(pa.BufferReader(ended.out), columns=["_value", "_raw_value", "_raw_key", "_tombstone"])
+    assert table.to_pydict() == {
+        "_value": ["tea", "", None, None],
+        "_raw_value": [None, None, b"\xff", None],
+        "_raw_key": [None, None, None, b"\xfe"],
+        "_tombstone": [False, False, False, True],
+    }
+    assert ended.err == ""
+
+
+def test_empty_topic_gives_a_valid_file(site):
+    table = site.table(site.topic())
+    assert (len(table), table.schema.field("_offset").type) == (0, pa.int64())
+
+
+@pytest.mark.ci
+def test_values_that_do_not_decode_keep_their_bytes_and_are_counted(site):
+    topic = site.topic()
+    good = framed(site.register(f"{topic}-value", ORDER), ORDER, {"id": 1, "item": "tea"})
+    bad = [
+        good[:-1],
+        good + b"x",
+        good[:-1] + b"\xff",
+        good[:6] + b"\x01",
+        b"plain",
+        b"\0\0\0\x7f\x7fx",
+        b"\0\xff\0\0\0",
+    ]
+    write(site, topic, good, *bad, None, good)
+    ended = site.export(topic)
+    table = pq.read_table(pa.BufferReader(ended.out))
+    assert table["_raw_value"].to_pylist() == [None, *bad, None, None]
+    assert table["item"].to_pylist() == ["tea", *[None] * 8, "tea"]
+    assert table["_tombstone"].to_pylist() == [*[False] * 8, True, False]
+    assert "7 values did not decode, so the column _raw_value has the bytes." in ended.err
+    assert f"The first is at offset 1 of {topic}-0" in ended.err
+
+
+def test_payload_that_announces_endless_items_keeps_its_bytes(site):
+    topic = site.topic()
+    schema, payload = ENDLESS_NULLS
+    content = b"\0" + site.register(f"{topic}-value", schema).to_bytes(4) + payload
+    write(site, topic, content)
+    assert site.table(topic)["_raw_value"].to_pylist() == [content]
+
+
+@pytest.mark.ci
+def test_versions_share_a_table_until_their_types_conflict(site):
+    topic = site.topic()
+    versions = [
+        (record(("id", "int"), ("item", "string")), {"id": 1, "item": "tea"}),
+        (ORDER_WITH_NOTE, {"id": 2**40, "item": "cake", "note": "soon"}),
+        (record(("id", "double")), {"id": 3.5}),
+    ]
+    old, new, other = (framed(site.register(f"{topic}-value", schema), schema, value) for schema, value in versions)
+    write(site, topic, old, new, old, other, old)
+    ended = site.kraft("consume", topic, "--from-beginning", "--format", "parquet", code=1)
+    assert f"offset 3 of {topic}-0" in ended.err
+    assert "value.id is double, but was int64 in earlier records" in ended.err
+    assert "--to FOLDER" in ended.err
+    table = pq.read_table(pa.BufferReader(ended.out), columns=["id", "note"])
+    assert table.to_pydict() == {"id": [1, 2**40, 1, 1], "note": [None, "soon", None, None]}
+
+
+@pytest.mark.ci
+def test_conflicting_versions_that_alternate_make_two_files_in_a_folder(site):
+    topic = site.topic()
+    versions = [(record(("id", kind)), {"id": value}) for kind, value in (("long", 1), ("string", "a"))]
+    old, new = (framed(site.register(f"{topic}-value", schema), schema, value) for schema, value in versions)
+    write(site, topic, old, new, b"plain", old, new, old)
+    ended = site.kraft("consume", topic, "-g", topic, "--to", "lake", "--format", "parquet")
+    files = sorted((site.folder / "lake" / topic).glob("*.parquet"))
+    assert [pq.read_table(file, columns=["id", "_offset"]).to_pydict() for file in files] == [
+        {"id": [1, None, 1, 1], "_offset": [0, 2, 3, 5]},
+        {"id": ["a", "a"], "_offset": [1, 4]},
+    ]
+    assert "1 value did not decode" in ended.err
+
+
+def test_nested_fields_of_versions_are_merged(site):
+    topic = site.topic()
+    for line, value in (
+        (record(("a", "int"), ("b", "null"), name="Line"), {"a": 1, "b": None}),
+        (record(("c", "float"), ("b", ["null", "string"]), ("a", "long"), name="Line"), {"c": 0.5, "b": "x", "a": 2}),
+    ):
+        site.register(f"{topic}-value", record(("lines", {"type": "array", "items": line})))
+        site.write_json(topic, [{"lines": [value]}])
+    assert site.table(topic)["lines"].to_pylist() == [[{"a": 1, "b": None, "c": None}], [{"a": 2, "b": "x", "c": 0.5}]]
+
+
+def test_json_that_the_columns_do_not_hold_is_kept(site):
+    topic = site.topic()
+    schema = closed(id={"type": "integer"}, price={"type": "number"}, at={"type": "string", "format": "date-time"})
+    prefix = b"\0" + site.register(f"{topic}-value", schema, "JSON").to_bytes(4)
+    odd = '{"more":1,"id":"7","price":0.12345678901234567890,"at":"2026-01-01T01:00:00+01:00"}'
+    write(
+        site,
+        topic,
+        prefix + b'{"id":7,"price":1.10,"at":"2026-01-01T00:00:00Z"}',
+        prefix + odd.encode(),
+        prefix + b"[]",
+    )
+    table = site.table(topic)
+    assert table["id"].to_pylist() == [7, None, None]
+    assert table["at"].to_pylist() == [dt.datetime(2026, 1, 1, tzinfo=dt.UTC)] * 2 + [None]
+    assert table["_value_rest"].to_pylist() == [None, odd, None]
+    assert table["_raw_value"].to_pylist() == [None, None, prefix + b"[]"]
+
+
+def test_protobuf_payload_is_read_as_the_message_that_it_names(site):
+    topic = site.topic()
+    schema = proto("message A { int32 id = 1; } message B { message C { string name = 1; } }")
+    prefix = b"\0" + site.register(f"{topic}-value", schema, "PROTOBUF").to_bytes(4)
+    write(site, topic, prefix + b"\0\x08\x07", prefix + b"\x04\x02\x00\x0a\x01x", prefix + b"\x02\x08")
+    assert site.table(topic).select(["id", "name", "_raw_value"]).to_pydict() == {
+        "id": [7, None, None],
+        "name": [None, "x", None],
+        "_raw_value": [None, None, prefix + b"\x02\x08"],
+    }
+
+
+def test_schemas_of_keys_and_in_headers_are_used(site):
+    topic = site.topic()
+    key = framed(site.register(f"{topic}-key", "long"), "long", 5)
+    value = framed(site.register(f"{topic}-value", ORDER), ORDER, {"id": 1, "item": "tea"})
+    guid = uuid.UUID(site.client.api.get_schema_by_id(int.from_bytes(value[:5]))["guid"])
+    for named in (value[:5], b"\1" + guid.bytes):
+        write(site, topic, {"key": key, "value": value[5:], "headers": [{"name": "__value_schema_id", "value": named}]})
+    assert site.table(topic).select(["_key", "item"]).to_pylist() == [{"_key": 5, "item": "tea"}] * 2
+
+
+def test_export_that_fails_while_it_decodes_leaves_no_readable_file(site, monkeypatch):
+    def fail(*_):
+        raise Failure("the node is gone")
+
+    topic = site.topic()
+    write(site, topic, framed(site.register(f"{topic}-value", ORDER), ORDER, {"id": 1, "item": "tea"}))
+    monkeypatch.setattr(Decoder, "decode", fail)
+    ended = site.kraft("consume", topic, "--from-beginning", "--format", "parquet", code=1)
+    with pytest.raises(pa.ArrowInvalid):
+        pq.read_table(pa.BufferReader(ended.out))
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [(("-g", "g"), "needs --to or --drain"), (("--decode",), "always decodes"), (("-f", "%v"), "can't be combined")],
+)
+def test_options_that_do_not_go_with_parquet_are_refused(site, options, message):
+    assert message in site.kraft("consume", "t", "--format", "parquet", *options, code=2).err
+
+
+def test_missing_library_is_named(site, monkeypatch):
+    monkeypatch.setitem(sys.modules, "pyarrow", None)
+    assert "pip install pyarrow" in site.kraft("consume", "t", "--format", "parquet", code=1).err
