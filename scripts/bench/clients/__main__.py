@@ -19,7 +19,7 @@ from functools import partial
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from scripts.bench.clients import commands, reads, writes
+from scripts.bench.clients import commands, reads, tables, writes
 from scripts.bench.clients.stage import Sides, Stage, staged
 from scripts.bench.lines import Cost
 from scripts.bench.report import bound, parser, show
@@ -80,6 +80,8 @@ ROWS: Final = (
     Row("kraft produce lines p1", KCAT, partial(commands.produce, kind="lines"), (1, 1_000_000)),
     Row("kraft consume -g p100", KCAT, partial(commands.consume, in_group=True), (100, 500_000)),
     Row("kraft consume p12", KCAT, partial(commands.consume, in_group=False), (12, 500_000)),
+    Row("kraft consume parquet p12", CONFLUENT, tables.export, (12, 1_000_000), 0.5),
+    Row("kraft produce parquet p12", CONFLUENT, tables.load, (12, 1_000_000), 0.5),
     Row("kraft work -- echo", "xargs", commands.work, (500,)),
     Row("kraft topic describe 500", KCAT, commands.describe, (500,)),
     Row("tls send_many keyed 500B p30", CONFLUENT, writes.send_many, (30, 100_000, 500)),
