@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime as dt  # noqa: TC003 - msgspec and tools read the types of fields at run time
 import json
 import re
+from collections import deque
 from collections.abc import Mapping  # noqa: TC003 - inspect.signature(Message) evaluates the annotations
 from typing import Any, Final, NamedTuple, TypeVar, overload
 
@@ -185,7 +186,9 @@ def _as_builtins(value: object) -> object:
 
 
 def _floats_of(value: object) -> object:
-    """Return the fields of a Pydantic model before they become JSON. Other unknown types have no floats."""
+    """Return the fields of a Pydantic model before they become JSON, or the items of a deque among them."""
+    if isinstance(value, deque):
+        return list(value)
     return value.model_dump() if hasattr(value, "model_dump") else None
 
 

@@ -1,7 +1,7 @@
 """How `kraft consume --format csv` spells a cell, and how `kraft produce --input csv` reads such a file back.
 
-Invariant: `restored` returns exactly what `spelled` was given. So a text that already looks escaped, or
-looks like the spelling of bytes, gets an apostrophe too. The module is pure.
+Invariant: `restored` returns exactly what `spelled` was given. So a text that already looks escaped gets an
+apostrophe too, and a text that looks like the spelling of bytes is spelled as bytes. The module is pure.
 """
 
 import base64
@@ -26,13 +26,16 @@ def spelled(content: bytes, *, is_exact: bool) -> tuple[str, bool]:
     if b"\0" not in content:
         with suppress(UnicodeDecodeError):
             text = content.decode()
-            return (text, False) if is_exact or not _needs_apostrophe(text) else (f"'{text}", True)
+            if not is_exact and _needs_apostrophe(text):
+                return f"'{text}", True
+            if not _BYTES.fullmatch(text):
+                return text, False
     return f'{{"base64": "{base64.b64encode(content).decode()}"}}', False
 
 
-def restored(cell: str) -> bytes:
-    """Return the content of a cell that `spelled` has made without `is_exact`."""
-    if cell.startswith("'") and _needs_apostrophe(cell):
+def restored(cell: str, *, is_exact: bool) -> bytes:
+    """Return the content of a cell that `spelled` has made."""
+    if not is_exact and cell.startswith("'") and _needs_apostrophe(cell):
         return cell[1:].encode()
     if (encoded := _BYTES.fullmatch(cell)) is not None:
         return base64.b64decode(encoded[1])
@@ -41,4 +44,4 @@ def restored(cell: str) -> bytes:
 
 def _needs_apostrophe(text: str) -> bool:
     bare = text.lstrip("'")
-    return bool((_FORMULA.match(bare) and not _NUMBER.fullmatch(bare)) or _BYTES.fullmatch(bare))
+    return bool(_FORMULA.match(bare)) and not _NUMBER.fullmatch(bare)

@@ -27,6 +27,8 @@ class SchemaLabel(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknow
     name: str | None = None
     fingerprint: str | None = None
     """None if the export could not look the schema up."""
+    may_be_number: bool = False
+    """Whether the bytes may be a number of 64 bits instead, and the schema is not registered for their topic."""
 
 
 def label_of(schema_id: int, types: SchemaTypes) -> SchemaLabel:

@@ -26,6 +26,8 @@ _TIME_FORMS: Final = {
     "duration": (re.compile(r"-?\d+(\.\d{1,9})?s", re.ASCII), "1.5s"),
 }
 _URL_SAFE_AS_STANDARD: Final = str.maketrans("-_", "+/")
+_WITHOUT_LINE_BREAKS: Final = str.maketrans("", "", "\r\n")
+"""Many encoders of base64 break their lines."""
 _ENUM_NUMBER: Final = ValueType(kind="integer", bits=32)
 
 
@@ -134,8 +136,8 @@ def _scalar(expected: ValueType, value: Any) -> Any:
             return _integer(_ENUM_NUMBER, value)
         case "enum", _:
             _refuse(f"one of {quote(expected.symbols)}", value)
-        case "bytes", str() if _is_base64(value):
-            return value
+        case "bytes", str() if _is_base64(unbroken := value.translate(_WITHOUT_LINE_BREAKS)):
+            return unbroken
         case "timestamp" | "duration", _:
             form, example = _TIME_FORMS[expected.kind]
             if not isinstance(value, str) or not form.fullmatch(value):

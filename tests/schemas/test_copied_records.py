@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+from cli.records.outputs import export_labels
 from cli.records.outputs.export_labels import MISSES_MAX
 from cli.records.schema_labels import label_of
 from tests.schemas.conftest import registry_cluster
@@ -103,6 +104,29 @@ async def test_numbers_in_binary_are_not_taken_for_schema_ids(kraft, produce, so
     export = await kraft(source, *EXPORT)
     assert "_schema" not in export.out
     assert export.err.count("no more are looked up") == 1
+
+
+@pytest.mark.long
+async def test_a_number_that_begins_like_another_topics_id_is_never_translated(kraft, produce, source, target):
+    await source.register("other-value", PAYMENT)
+    await target.register("users-value", USER)
+    await target.register("payments-value", PAYMENT)
+    number = binary((20_000_000).to_bytes(8))
+    await produce(source, json.dumps({"value": number}))
+    export = (await kraft(source, *EXPORT)).out
+    assert "add --schema-ids keep" in (await produce(target, export, "--schema-ids", "translate", code=4)).err
+    await produce(target, export, "--schema-ids", "keep")
+    assert (await kraft(target, "consume", "payments", "--from-beginning", "-f", "%v")).out == "\0\0\0\0\x011-\0"
+
+
+@pytest.mark.long
+async def test_a_schema_whose_types_are_not_served_is_named_as_unchecked(kraft, produce, source, monkeypatch):
+    await source.register("payments-value", PAYMENT)
+    await produce(source, '{"value":{"cents":250,"account":7}}', "--schema")
+    monkeypatch.setattr(export_labels, "fetch_types", lambda client, *_: client.api.get_topic("missing"))
+    export = await kraft(source, *EXPORT)
+    assert (documents(export.out)[0]["value_schema"], "can't check schema 1" in export.err) == ({"id": 1}, True)
+    assert "export it again" in (await produce(source, export.out, code=1)).err
 
 
 def test_fingerprints_in_exported_files_stay_valid():

@@ -100,7 +100,7 @@ def check_same(kind, given, read):
         assert (SYMBOLS.index(read) if read in SYMBOLS else read) == number_in(given)
     elif kind == "bytes":
         assert base64.b64decode(read) == base64.urlsafe_b64decode(given.rstrip("=") + "==")
-        assert re.fullmatch(r"[A-Za-z0-9+/_-]*=*", given)
+        assert re.fullmatch(r"[A-Za-z0-9+/_\n-]*=*", given)
     elif kind == "timestamp" and isinstance(given, str):
         assert nanoseconds_in(read) == nanoseconds_in(given)
     elif kind == "timestamp":  # Avro takes the stored number too
@@ -183,6 +183,7 @@ def test_protobuf_names_what_it_would_lose(body, document, reason):
     ("declared", "given", "read"),
     [
         ("bytes", '"-_8"', "+/8="),
+        ("bytes", r'"YWJj\r\nYQ==\n"', "YWJjYQ=="),
         ("float", "3.4028235e38", 3.4028235e38),
         ("float", "16777217.0", 16777216),
         ("double", '"inf"', "Infinity"),

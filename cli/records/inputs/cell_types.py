@@ -108,18 +108,18 @@ def typed_cell(
     text = cell.strip()
     if "string" in kinds and (cell or is_empty_text or not kinds & {"null", "absent"}):
         return cell
-    if "filled" in kinds and cell and not text:
+    if "filled" in kinds and not text and (cell or (is_empty_text and "object" not in kinds)):
         return cell
     if not text:
         return None if "null" in kinds and "absent" not in kinds else msgspec.UNSET
     doubts_points = doubts_points or "number" not in kinds  # as a whole number, 1.000 is one or a thousand
     if kinds & _NUMBERS:
-        if number := _number(text, decimal, doubts_points=doubts_points):
+        if number := number_in(text, decimal, doubts_points=doubts_points):
             # pandas writes whole numbers as 7.0 in a column that has gaps.
             return msgspec.Raw(number if "number" in kinds else re.sub(r"\.0+$", "", number))
         if _NUMBER.fullmatch(text) and not kinds & _TEXTS:  # a node would read this text as a number
             raise ValueError(f"with --decimal {decimal} a point can only group thousands, unlike in {text[:60]}")
-    if (time_types := kinds.intersection(TIME_TYPES)) and (number := _number(text, decimal, doubts_points=False)):
+    if (time_types := kinds.intersection(TIME_TYPES)) and (number := number_in(text, decimal, doubts_points=False)):
         return time_count(re.sub(r"\.0+$", "", number), max(time_types), time_numbers)
     return _other_than_number(cell, kinds)
 
@@ -139,7 +139,7 @@ def _other_than_number(cell: str, kinds: Kinds) -> Any:
     return cell if "filled" in kinds else text
 
 
-def _number(text: str, decimal: str | None, *, doubts_points: bool) -> str | None:
+def number_in(text: str, decimal: str | None, *, doubts_points: bool) -> str | None:
     """Return the number in JSON's spelling with all its digits, or None if the text is not a number.
 
     Raise ValueError if `decimal` is None and the number's commas or points are ambiguous.

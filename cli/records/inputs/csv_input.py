@@ -225,11 +225,23 @@ class CsvReader:
                 raise Failure(
                     f'line {number}: a cell in quotes {cause}; a quote inside such a cell is "". {_NO_QUOTES}'
                 ) from None
-            if not extent(cells):
+            if not extent(cells) and not self._has_empty_text(cells, skips_blanks=skips_blanks):
                 continue
             if checks_quotes and self._names and (len(lines.row_lines) > 1 or self._separator == "\t"):
                 self._check_quotes(Row(number, cells))
             yield Row(number, cells)
+
+    def _has_empty_text(self, cells: list[str], *, skips_blanks: bool) -> bool:
+        """Return whether a row without any text is a record all the same, because one of its cells is `""`."""
+        is_row = len(cells) == len(self._names) and self._options.cells.null_marker != ""
+        return is_row and bool(self._quoted_empty(cells, skips_blanks=skips_blanks))
+
+    def _quoted_empty(self, cells: list[str], *, skips_blanks: bool) -> set[str]:
+        """Return the columns in which the present row has `""`, if that differs from an empty cell for this input."""
+        if not (self._has_quotes and self._records.tells_empty_from_null and "" in cells):
+            return set()
+        indexes = quoted_empty_cells("".join(self._lines.row_lines), cells, skips_blanks=skips_blanks)
+        return {self._names[index] for index in indexes if index < len(self._names)}
 
     def _reader(self, lines: Iterable[str], *, skips_blanks: bool) -> Iterator[list[str]]:
         quoting: Final = csv.QUOTE_MINIMAL if self._has_quotes else csv.QUOTE_NONE
@@ -314,7 +326,7 @@ class CsvReader:
         if self._watch is None or number in options.header_lines:
             self._take_header(row)
             return True
-        if options.has_one_header:
+        if options.has_one_header or not extent(row.cells):
             return False
         likeness = self._watch.likeness(row.cells, has_byte_order_mark=self._lines.has_byte_order_mark)
         if likeness is Likeness.NONE:
@@ -386,12 +398,7 @@ class CsvReader:
         cells = dict(zip(self._names, row.cells, strict=False))
         if "" in cells:
             cells = self._without_unnamed(row, cells)
-        quoted_empty = set()
-        if self._has_quotes and self._records.tells_empty_from_null and "" in row.cells:
-            text = "".join(self._lines.row_lines)
-            indexes = quoted_empty_cells(text, row.cells, skips_blanks=skips_blanks)
-            quoted_empty = {self._names[index] for index in indexes if index < len(self._names)}
-        return self._records.record(row.number, cells, quoted_empty)
+        return self._records.record(row.number, cells, self._quoted_empty(row.cells, skips_blanks=skips_blanks))
 
     def _without_unnamed(self, row: Row, cells: dict[str, str]) -> dict[str, str]:
         """Return the cells without the columns that the header leaves unnamed.

@@ -13,7 +13,14 @@ from typing import Any, Final
 import msgspec
 
 from cli.records.csv_cells import restored
-from cli.records.inputs.cell_types import AmbiguousNumberError, CellTypes, Kinds, may_be_thousands, typed_cell
+from cli.records.inputs.cell_types import (
+    AmbiguousNumberError,
+    CellTypes,
+    Kinds,
+    may_be_thousands,
+    number_in,
+    typed_cell,
+)
 from cli.records.inputs.line_runs import Line, numbers_text
 from cli.records.inputs.record_times import TimeField
 from cli.terminal.failure import Failure
@@ -106,7 +113,7 @@ class CsvRecords:
         for name, text in texts.items():
             is_null = text == options.null_marker or (is_export and not text and name not in quoted_empty)
             cells[name] = None if is_null else text
-            if self.origin is Origin.EXPORT and not is_null and text.startswith(("'", '{"base64"')):
+            if is_export and not is_null and text.startswith(("'", '{"base64"')):
                 content = self._restored(number, text)
                 try:
                     cells[name] = content.decode()
@@ -124,12 +131,14 @@ class CsvRecords:
             fields = {name: content for name, content in fields.items() if content is not msgspec.UNSET}
         fields |= {name: {"base64": base64.b64encode(content).decode()} for name, content in binary.items()}
         if self.origin is Origin.EXPORT:  # the names in its header are cells too
-            fields = {restored(name).decode(errors="replace"): content for name, content in fields.items()}
+            fields = {
+                restored(name, is_exact=False).decode(errors="replace"): content for name, content in fields.items()
+            }
         key = binary.get(options.key_field or "") or self._key(number, cells)
         return Line(number, key, msgspec.json.encode(fields), timestamp_ms=self._timestamp_ms(number, cells))
 
     def _restored(self, number: int, text: str) -> bytes:
-        content = restored(text)
+        content = restored(text, is_exact=self.origin is Origin.EXACT_EXPORT)
         if text.startswith("'") and not self._has_restored and content != text.encode():
             self._has_restored = True
             self._notice(f"line {number} and others lose the ' that the export has put before cells like formulas")
@@ -149,8 +158,12 @@ class CsvRecords:
     def _timestamp_ms(self, number: int, cells: Cells) -> int | None:
         if (field := self._options.time_field) is None:
             return None
+        cell = cells.get(field.name)
         try:
-            return field.timestamp_ms(cells.get(field.name))
+            # With --decimal, a number of seconds or of days has the same marks as the file's other numbers.
+            if cell and (mark := self._options.decimal):
+                cell = number_in(cell.strip(), mark, doubts_points=False) or cell
+            return field.timestamp_ms(cell)
         except ValueError as error:
             raise Failure(f"line {number}, column {field.name}: {error}") from None
 

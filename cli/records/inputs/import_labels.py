@@ -1,6 +1,6 @@
 """Checks the schemas that the records of `kraft produce --input ndjson` name, and translates their ids (C5)."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import cached_property
 from http import HTTPStatus
 from typing import Any, Final
@@ -9,7 +9,7 @@ import msgspec
 
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.inputs.line_runs import Line
-from cli.records.schema_labels import PARTS, SchemaLabel, label_of, schema_id_of
+from cli.records.schema_labels import SchemaLabel, label_of, schema_id_of
 from cli.records.schema_types import fetch_types
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.plain_text import printable
@@ -21,11 +21,15 @@ _KEEP: Final = "--schema-ids keep writes the id all the same"
 class ImportLabels:
     """Checks the labels of imported records against this cluster's registry. With `translates` it changes ids."""
 
-    def __init__(self, connect: Callable[[], HttpClient], topic: str, *, translates: bool) -> None:
+    def __init__(
+        self, connect: Callable[[], HttpClient], topic: str, *, parts: Sequence[str], translates: bool
+    ) -> None:
+        """`parts` says which of "key" and "value" are written as they are, and not encoded anew."""
+        self._parts = parts
         self._connect = connect
         self._topic = topic
         self._translates = translates
-        self._ids: dict[tuple[str, int, str | None], int] = {}
+        self._ids: dict[tuple[str, int, SchemaLabel], int] = {}
 
     @cached_property
     def _client(self) -> HttpClient:
@@ -33,7 +37,7 @@ class ImportLabels:
 
     def apply(self, line: Line, document: dict[str, Any]) -> Line:
         """Return the record with ids that mean here what its document says. Raise Failure or ValueError otherwise."""
-        for part in PARTS:
+        for part in self._parts:
             content = getattr(line, part)
             if (given := document.get(f"{part}_schema")) is None:
                 continue
@@ -43,7 +47,7 @@ class ImportLabels:
                 raise ValueError(f"{part}_schema is not as kraft consume prints it: {error}") from None
             if (schema_id := schema_id_of(content, line.headers, part)) is None:
                 continue
-            if (key := (part, schema_id, label.fingerprint)) not in self._ids:
+            if (key := (part, schema_id, label)) not in self._ids:
                 self._ids[key] = self._id_here(line.number, part, schema_id, label)
             if self._ids[key] != schema_id:
                 content, headers = with_schema_id(content, line.headers, self._ids[key], is_key=part == "key")
@@ -66,6 +70,13 @@ class ImportLabels:
         except Failure as failure:
             problem = f"{written}, which can't be checked here: {failure.message}. {_KEEP}"
             raise Failure(printable(problem), failure.exit_code) from None
+        if label.may_be_number:
+            raise Failure(
+                f"line {number}: the {part} is either a number in binary, or data of the source's schema {schema_id}"
+                f"{_named(label)}. For numbers, add --schema-ids keep. Otherwise register that schema for the "
+                "source's topic, and export it again",
+                ExitCode.CONFLICT,
+            )
         if other_id is not None and self._translates:
             return other_id
         if here is None:
@@ -105,4 +116,4 @@ class ImportLabels:
 
 
 def _named(label: SchemaLabel) -> str:
-    return f" ({label.name[:100]})" if label.name else ""
+    return printable(f" ({label.name[:100]})") if label.name else ""

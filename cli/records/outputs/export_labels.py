@@ -9,16 +9,19 @@ import click
 import msgspec
 
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.records.outputs.record_format import ConsumedRecords, Headers, JsonBytes
+from cli.records.outputs.record_format import ConsumedRecords, Headers
 from cli.records.schema_labels import PARTS, SchemaLabel, label_of, schema_id_of
 from cli.records.schema_types import fetch_types
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import json_text
+from schemas.subjects import topic_of
 
 MISSES_MAX: Final = 200
 """After this many unknown ids, the keys or the values of a topic count as binary data that only looks like ids."""
+_NUMBER_BYTES: Final = 8
+"""The size of a long in binary. From 16,777,216 on, its first five bytes look like the prefix with an id."""
 
 
 class ExportLabels:
@@ -27,7 +30,8 @@ class ExportLabels:
     def __init__(self, client: HttpClient, notice: Callable[[str], None]) -> None:
         self._client = client
         self._notice = notice
-        self._texts: dict[tuple[str, str, int], str] = {}
+        self._texts: dict[tuple[str, str, int], tuple[str, str]] = {}
+        """For a topic, a part and an id: the usual text, and the text for bytes that are as long as a number."""
         self._misses = Counter[tuple[str, str]]()
         self._is_unavailable = False
 
@@ -49,40 +53,67 @@ class ExportLabels:
         return list(map(str.__add__, keys, values))
 
     def _text(self, topic: str, part: str, content: bytes | None, headers: Headers) -> str:
-        if isinstance(content, JsonBytes) or (schema_id := schema_id_of(content, headers, part)) is None:
+        if content is None or (schema_id := schema_id_of(content, headers, part)) is None:
             return ""
-        if (text := self._texts.get((topic, part, schema_id))) is not None:
-            return text
-        if self._misses[topic, part] >= MISSES_MAX:
-            return ""
-        if (label := self._look_up(topic, part, schema_id)) is None or label.fingerprint is None:
+        if (topic, part, schema_id) not in self._texts:
+            if self._misses[topic, part] >= MISSES_MAX:
+                return ""
+            self._texts[topic, part, schema_id] = self._new_texts(topic, part, schema_id)
+        usual, for_number = self._texts[topic, part, schema_id]
+        return for_number if len(content) == _NUMBER_BYTES and content[0] == 0 else usual
+
+    def _new_texts(self, topic: str, part: str, schema_id: int) -> tuple[str, str]:
+        label = self._look_up(topic, schema_id)
+        if label is None or label.fingerprint is None:
             self._misses[topic, part] += 1
             if self._misses[topic, part] == MISSES_MAX:
-                self._notice(
-                    f"The {part}s of {topic} begin like {MISSES_MAX} unknown schema ids: no more are looked up."
-                )
-        text = "" if label is None else f', "{part}_schema": {json_text(msgspec.to_builtins(label))}'
-        return self._texts.setdefault((topic, part, schema_id), text)
+                self._notice(f"The {part}s of {topic} begin like {MISSES_MAX} unknown ids: no more are looked up.")
+        if label is None:
+            return "", ""
+        usual = _field(part, label)
+        if label.fingerprint is None:
+            return usual, usual
+        subjects = self._subjects(schema_id)
+        other_part = "value" if part == "key" else "key"
+        fitting = [subject for subject in subjects if not subject.endswith(f"-{other_part}")]
+        if topic in map(topic_of, fitting):
+            return usual, usual
+        if subjects and not fitting:  # such as numbers as keys, beside values that have this schema
+            return usual, ""
+        return usual, _field(part, msgspec.structs.replace(label, may_be_number=True))
 
-    def _look_up(self, topic: str, part: str, schema_id: int) -> SchemaLabel | None:
-        """Return the label, or None if the bytes only look like the id of a schema."""
+    def _look_up(self, topic: str, schema_id: int) -> SchemaLabel | None:
+        """Return the label, or None if the registry has no such schema."""
         if self._is_unavailable:
             return SchemaLabel(schema_id)
         try:
-            label = label_of(schema_id, fetch_types(self._client, topic, schema_id))
-            return None if part == "key" and self._is_only_for_values(schema_id) else label
+            return label_of(schema_id, fetch_types(self._client, topic, schema_id))
         except Failure as failure:
-            if isinstance(failure, RequestFailure) and failure.status == HTTPStatus.NOT_FOUND:
+            if _is_not_found(failure) and self._is_unknown(topic, schema_id):
                 return None
             # The records are still printed, because reading them must not depend on the registry.
             self._is_unavailable = failure.exit_code == ExitCode.UNAVAILABLE
             self._notice(printable(f"An import of these records can't check schema {schema_id}: {failure.message}"))
             return SchemaLabel(schema_id)
 
-    def _is_only_for_values(self, schema_id: int) -> bool:
-        """Return whether no subject has the schema for keys. A key that is a number in binary begins like an id."""
+    def _is_unknown(self, topic: str, schema_id: int) -> bool:
+        """Return whether the registry lacks this id. A 404 for its types may also mean that the route is missing."""
         try:
-            subjects = self._client.api.list_schema_subjects(schema_id)
-        except RequestFailure:  # as with an external registry
-            return False
-        return bool(subjects) and all(subject.endswith("-value") for subject in subjects)
+            self._client.api.get_record_schema(topic, schema_id)
+        except Failure as failure:
+            return _is_not_found(failure)
+        return False
+
+    def _subjects(self, schema_id: int) -> list[str]:
+        try:
+            return self._client.api.list_schema_subjects(schema_id)
+        except Failure:  # as with an external registry
+            return []
+
+
+def _field(part: str, label: SchemaLabel) -> str:
+    return f', "{part}_schema": {json_text(msgspec.to_builtins(label))}'
+
+
+def _is_not_found(failure: Failure) -> bool:
+    return isinstance(failure, RequestFailure) and failure.status == HTTPStatus.NOT_FOUND

@@ -10,6 +10,7 @@ import pytest
 from cli.records.inputs.cell_types import cell_types
 from cli.records.inputs.csv_input import CsvOptions, CsvReader
 from cli.records.inputs.csv_records import CellOptions
+from cli.records.inputs.record_times import TimeField
 from cli.records.inputs.text_input import TextInput, runs_of
 from cli.records.outputs.record_format import ConsumedRecords
 from cli.records.outputs.table_output import CsvTable, with_json_values
@@ -21,9 +22,9 @@ TEXT_OR_NULL = ["null", "string"]
 
 @pytest.fixture
 def read(tmp_path):
-    def read_file(content, schema=None, **cells):
+    def read_file(content, schema=None, schema_type="AVRO", **cells):
         (tmp_path / "file").write_bytes(content.encode() if isinstance(content, str) else content)
-        types = schema and cell_types(parse("AVRO", schema).value_types())
+        types = schema and cell_types(parse(schema_type, schema).value_types())
         layout = {"columns": (), "separator": None, "skip_lines": 0, "quotes": None, "header_lines": frozenset()}
         options = CsvOptions(**layout, has_one_header=False, cells=CellOptions(value_types=types, **cells))
         with (tmp_path / "file").open("rb") as file:
@@ -58,11 +59,11 @@ def test_a_later_decimal_comma_names_the_rows_that_were_read_with_a_point(read, 
 def test_an_export_is_inert_and_its_import_restores_every_cell(read, is_exact):
     chance = random.Random(1)
     pieces = ["'", "'", "=", "+", "-", "@", "\t", "\r", "\n", " ", '"', ",", "5", "é", '{"base64": "YQ=="}']
-    pieces += [] if is_exact else ["\0"]
+    pieces += ["\0"]
     texts = [None, "", "=1+1", "'=1+1", "+49 30 1234", "'quoted'", "-5"]
     texts += ["".join(chance.choices(pieces, k=chance.randrange(5))) for _ in range(300)]
     keys = [None if text is None else text.encode() for text in texts]
-    keys[-1] = keys[-1] if is_exact else b"\xff\0"
+    keys[-1] = b"\xff\0"
     values = [json.dumps({"=name": text}).encode() for text in texts]
     count = len(texts)
     table = CsvTable(exact_cells=is_exact, is_for_terminal=False, is_whole=False, has_byte_order_mark=True)
@@ -76,6 +77,19 @@ def test_an_export_is_inert_and_its_import_restores_every_cell(read, is_exact):
     if not is_exact:
         cells = [cell for row in csv.reader(io.StringIO(export.decode(), newline="")) for cell in row]
         assert [cell for cell in cells if cell[:1] in tuple("=+-@\t\r") and cell[1:].strip("5, ")] == []
+
+
+def test_a_row_with_only_an_empty_text_is_a_record(read):
+    text = 'name\na\n""\n\nb\n'
+    with_format = {"properties": {"name": {"type": ["string", "null"], "format": "uri-reference"}}}
+    for lines in (read(text, record(("name", TEXT_OR_NULL))), read(text, with_format, "JSON")):
+        assert [json.loads(line.value)["name"] for line in lines] == ["a", "", "b"]
+
+
+def test_the_time_field_has_the_files_decimal_mark(read):
+    time_field = TimeField("at", "spreadsheet", print)
+    lines = read("at;n\n45688,5;1\n2025-01-31T12:00:00.000Z;2\n", decimal=",", time_field=time_field)
+    assert [line.timestamp_ms for line in lines] == [1738324800000] * 2
 
 
 def test_apostrophes_of_other_files_stay(read):

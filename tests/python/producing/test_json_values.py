@@ -1,5 +1,6 @@
 """A value with NaN or infinity is refused, because JSON would have null in its place."""
 
+import collections
 import dataclasses
 import datetime as dt
 import json
@@ -26,6 +27,7 @@ class Sample(msgspec.Struct):
 class Model(pydantic.BaseModel):
     level: float
     anything: Any = None
+    window: collections.deque[float] = collections.deque()
     path: pathlib.Path = pathlib.Path("a")
 
 
@@ -36,6 +38,7 @@ SHAPES = [
     lambda number: [None, Reading(number), dt.date(2025, 1, 31)],
     lambda number: [msgspec.Raw(b"null"), Sample(number), 2**80],
     lambda number: Model(level=number),
+    lambda number: Model(level=0, window=[number]),
     lambda number: [Model(level=0, anything={"a": number}), None],
 ]
 
