@@ -95,11 +95,11 @@ class ConsumerGroupLagSummaryData(Resource, tag="KafkaConsumerGroupLagSummary"):
     total_lag: int | None
     """The sum of the lags of the partitions that have a committed offset. Null unless `unanswered` is empty."""
     oldest_age_ms: int | None
-    """The greatest `oldest_age_ms` of the partitions. Null if it is unknown for a partition with a lag, or for all."""
+    """The greatest `oldest_age_ms` of the partitions. Null if it is unknown for one in which records may wait."""
     stalled_ms: int | None
     """The greatest `stalled_ms` of the partitions, and null under the same conditions."""
-    stuck_count: int
-    """How many partitions are known to be stuck."""
+    stuck_count: int | None
+    """How many partitions are known to be stuck. Null if the group is not checked."""
     partitions_count: int
     unknown_count: int
     """How many partitions have an unknown lag, because nothing is committed or their leader does not respond."""
@@ -143,13 +143,6 @@ def offset_lag(committed: int, high_watermark: int, standstill: Standstill | Non
     return max(0, high_watermark - committed)
 
 
-def _greatest(figures: list[tuple[Lag, int | None]]) -> int | None:
-    """Return the greatest of the partitions' figures, or None if a partition that is or may be behind lacks its own."""
-    if any(figure is None and (lag.lag or not lag.is_answered) for lag, figure in figures):
-        return None
-    return max((figure for _, figure in figures if figure is not None), default=None)
-
-
 def _unanswered(lags: Iterable[Lag]) -> list[str]:
     return [partition_name(*lag.partition) for lag in lags if not lag.is_answered]
 
@@ -177,9 +170,12 @@ async def lags_of(context: Context, group: Group, *, only: TopicPartition | None
         exists = topic is not None and 0 <= partition.partition < len(topic.partitions)
         return exists and rights.may_see(ResourceType.TOPIC, partition.topic)
 
-    known = {*committed, *readers}
-    partitions = await sort(await keep(is_listed, known if only is None else {only} & known))
     watch = context.node.coordinators.standstill_watch
+    # The watch also has the partitions without a commit whose consumer has crashed or hangs.
+    watched = watch.standstills_of(group.group_id)
+    deserted = [partition for partition, standstill in watched.items() if standstill.attended_at_ms is not None]
+    known = {*committed, *readers, *deserted}
+    partitions = await sort(await keep(is_listed, known if only is None else {only} & known))
     states, standstills = await asyncio.gather(states_of(context, partitions), watch.refresh(group, partitions))
     found = []
     for partition in partitions:
@@ -290,6 +286,8 @@ async def get_lag_summary(received: GroupRequest) -> ConsumerGroupLagSummaryData
     unanswered = _unanswered(found)
     worst = max(known, key=lambda lag: lag.lag or 0, default=None)
     member = None if worst is None else worst.member
+    watch = received.context.node.coordinators.standstill_watch
+    time_lag = watch.greatest_lag(lag.standstill for lag in found)
     summary = ConsumerGroupLagSummaryData(
         metadata=links.metadata(f"{path}/lag-summary"),
         cluster_id=links.cluster_id,
@@ -307,9 +305,11 @@ async def get_lag_summary(received: GroupRequest) -> ConsumerGroupLagSummaryData
         if worst is None
         else links.relationship("/topics/{}/partitions/{}".format(*worst.partition)),
         total_lag=None if unanswered else sum(lag.lag or 0 for lag in known),
-        oldest_age_ms=_greatest([(lag, lag.time_lag.oldest_age_ms) for lag in found]),
-        stalled_ms=_greatest([(lag, lag.time_lag.stalled_ms) for lag in found]),
-        stuck_count=sum(lag.stuck_offset is not None for lag in found),
+        oldest_age_ms=time_lag.oldest_age_ms,
+        stalled_ms=time_lag.stalled_ms,
+        stuck_count=sum(lag.stuck_offset is not None for lag in found)
+        if watch.standstills_of(group.group_id)
+        else None,
         partitions_count=len(found),
         unknown_count=len(found) - len(known),
         unanswered=unanswered,

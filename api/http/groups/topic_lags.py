@@ -190,12 +190,14 @@ async def _sampled_lags(context: Context, lags: Mapping[GroupTopic, int | None])
 
 
 def _greatest_time_lag(context: Context, key: GroupTopic, progress: GroupProgress) -> TimeLag:
-    """Return the greatest figures of the partitions with a commit. A figure is None if one of them lacks it."""
     watch = context.node.coordinators.standstill_watch
     standstills = watch.standstills_of(key.group_id)
-    found = (standstills.get(TopicPartition(key.topic, index)) for index in progress.offsets)
-    lags = [TimeLag() if standstill is None else watch.time_lag(standstill) for standstill in found]
-    return TimeLag(*(None if None in figures else max(figures) for figures in zip(*lags, strict=True)))
+    topic = context.node.image.topic(key.topic)
+    partitions = (TopicPartition(key.topic, index) for index in range(0 if topic is None else len(topic.partitions)))
+    read = (
+        partition for partition in partitions if partition in standstills or partition.partition in progress.offsets
+    )
+    return watch.greatest_lag(map(standstills.get, read))
 
 
 def _topic_lag(

@@ -111,26 +111,25 @@ class GroupSeries:
         """Return both figures of the lag in time. A figure that is unknown has no series."""
         watch = self._context.node.coordinators.standstill_watch
         named = named_topics(self._context.node.image)
-        ages_ms = dict[str, int]()
-        stalls_ms = dict[str, int]()
+        by_labels: dict[str, list[Standstill]] = {}
         series_count = 0
         for group_id, standstills in watch.observed_groups():
             series_count += len(standstills)
             shown = group_id if series_count <= SERIES_MAX else ""
             for (topic, partition), standstill in list(standstills.items()):
                 where = {"topic": topic, "partition": str(partition)} if shown and topic in named else {}
-                labels = labels_of(consumergroup=shown, **where)
-                for greatest, figure_ms in zip((ages_ms, stalls_ms), watch.time_lag(standstill), strict=True):
-                    if figure_ms is not None:
-                        greatest[labels] = max(figure_ms, greatest.get(labels, 0))
+                by_labels.setdefault(labels_of(consumergroup=shown, **where), []).append(standstill)
                 await pace.pause_if_due()
-        ages = Family("kraft_consumer_group_oldest_unread_age_seconds")
-        stalls = Family("kraft_consumer_group_stalled_seconds")
-        for family, greatest in ((ages, ages_ms), (stalls, stalls_ms)):
-            for labels, figure_ms in greatest.items():
-                family.add(figure_ms / 1000, labels)
-                await pace.pause_if_due()
-        return [ages, stalls]
+        families = [
+            Family("kraft_consumer_group_oldest_unread_age_seconds"),
+            Family("kraft_consumer_group_stalled_seconds"),
+        ]
+        for labels, merged in by_labels.items():
+            for family, figure_ms in zip(families, watch.greatest_lag(merged), strict=True):
+                if figure_ms is not None:
+                    family.add(figure_ms / 1000, labels)
+            await pace.pause_if_due()
+        return families
 
     async def _stuck(self, pace: Pace) -> Family:
         family = Family("kraft_consumer_group_stuck_partitions")

@@ -4,8 +4,8 @@ There are two times. The *stalled* time runs whenever readable records wait. The
 consumer has the partition too, and decides whether the partition is stuck. So a nightly job is not stuck when it starts
 with a day's backlog. Members that crash and rejoin are away most of the time, so an absence of up to `ABSENCE_MS`
 counts as attended once a consumer is back. A consumer that hangs in one record drops out of its group after
-`max.poll.interval.ms`, and never comes back. So the time also runs on if the consumer had stood still for `HUNG_MS`
-when it was last seen. A consumer that is stopped while it makes progress has not.
+`max.poll.interval.ms`, and never comes back. So the time also runs on after a consumer was present without a break,
+and without progress, for `HUNG_MS`. A longer timeout of the group lengthens that time in proportion.
 
 Invariant (G8): both times are differences of the monotonic clock between observations. No timestamp of a record or a
 commit enters them, so neither do old records, a commit that repeats its offset, or a wrong wall clock.
@@ -21,6 +21,10 @@ ABSENCE_MS: Final = 600_000
 """How long a partition may have no consumer and still be stuck. Kubernetes restarts a crashed pod within 5 minutes."""
 HUNG_MS: Final = 240_000
 """A little less than the default `max.poll.interval.ms` of Kafka's clients, which is 5 minutes."""
+HUNG_SHARE: Final = 4 / 15
+"""The part of a longer timeout that takes the place of `HUNG_MS`."""
+BREAK_MS: Final = 90_000
+"""Two sights of a consumer that are further apart have a break between them. It exceeds the pause between rounds."""
 HUNG_ABSENCE_MS: Final = 86_400_000
 """How long a partition stays stuck after its consumer has hung and left."""
 AHEAD_MS_MAX: Final = 60_000
@@ -41,6 +45,10 @@ class Unread(Struct, frozen=True, array_like=True, gc=False):
     """Changes whenever the log may have lost a record in its middle or at its end."""
     is_told: bool = False
     """Whether `position` is where a node has told the consumer to begin."""
+    is_at_start: bool = False
+    """Whether the log has no record before `position`."""
+    searched_offset: int = 0
+    """If `offset` is in remote storage: the local log has no readable record before this offset."""
 
 
 class TimeLag(NamedTuple):
@@ -60,6 +68,8 @@ class StandstillCopy(Struct, frozen=True, array_like=True, gc=False):
     stalled_ms: int
     seen_ms: int
     absent_ms: int | None
+    present_ms: int
+    has_hung: bool
 
 
 @dataclass(slots=True, eq=False)
@@ -74,6 +84,8 @@ class Standstill:
     """Whether the partition was observed before the last observation. Otherwise records may have waited for long."""
     commit_timestamp_ms: int | None = None
     """It is only compared with the next one, to notice a consumer that commits without being a member."""
+    recommitted_ms: float | None = None
+    """When the same offset was last seen to be committed again."""
     told_generation: int | None = None
     """Without a commit: the group's generation in which the leader has named the consumer's start."""
     unread: Unread | None = None
@@ -84,8 +96,11 @@ class Standstill:
     attended_since_ms: float = 0.0
     attended_at_ms: float | None = None
     """When a consumer was last seen while records waited."""
+    present_since_ms: float = 0.0
+    """Since when a consumer had been seen without a break, at that time."""
+    has_hung: bool = False
 
-    def observe(self, unread: Unread | None, *, is_attended: bool, now_ms: float) -> None:
+    def observe(self, unread: Unread | None, *, is_attended: bool, timeout_ms: int, now_ms: float) -> None:
         """Take a leader's response, or None if it has not responded. The times outlast a missing response."""
         self.is_known = unread is not None and unread.waits is not None
         if unread is None:
@@ -93,8 +108,10 @@ class Standstill:
         self.has_history = self.has_history or self.unread is not None
         self.unread = unread
         self.observed_ms = now_ms
-        if unread.position != self.position or unread.waits is False:
-            self.position = unread.position
+        # A consumer without a commit begins at a later offset after each deletion by retention. That is no progress.
+        has_moved = unread.position != self.position and not unread.is_at_start
+        self.position = unread.position
+        if has_moved or unread.waits is False:
             self.waiting_since_ms = None
             self.attended_at_ms = None
         if not unread.waits:
@@ -102,9 +119,32 @@ class Standstill:
         if self.waiting_since_ms is None:
             self.waiting_since_ms = now_ms
         if is_attended:
-            if not self.was_attended(now_ms):
-                self.attended_since_ms = now_ms
-            self.attended_at_ms = now_ms
+            self._attend(timeout_ms, now_ms)
+
+    def _attend(self, timeout_ms: int, now_ms: float) -> None:
+        if not self.was_attended(now_ms):
+            self.attended_since_ms = now_ms
+            self.has_hung = False
+        if self.attended_at_ms is None or now_ms - self.attended_at_ms > BREAK_MS:
+            self.present_since_ms = now_ms
+        self.attended_at_ms = now_ms
+        if now_ms - self.present_since_ms >= max(HUNG_MS, HUNG_SHARE * timeout_ms):
+            self.has_hung = True
+
+    def note_commit(self, commit_timestamp_ms: int, now_ms: float) -> bool:
+        """Return whether a consumer keeps committing this offset. A single repetition may be an operator's seek."""
+        is_repeated = self.commit_timestamp_ms not in (None, commit_timestamp_ms)
+        self.commit_timestamp_ms = commit_timestamp_ms
+        if not is_repeated:
+            return False
+        earlier_ms = self.recommitted_ms
+        self.recommitted_ms = now_ms
+        return earlier_ms is not None and now_ms - earlier_ms <= ABSENCE_MS
+
+    @property
+    def may_wait(self) -> bool:
+        """Whether records wait, or the leader has not said so."""
+        return not self.is_known or self.waiting_since_ms is not None
 
     @property
     def unread_offset(self) -> int | None:
@@ -114,7 +154,7 @@ class Standstill:
     def was_attended(self, now_ms: float) -> bool:
         if self.attended_at_ms is None:
             return False
-        return now_ms - self.attended_at_ms <= (HUNG_ABSENCE_MS if self._seen_ms >= HUNG_MS else ABSENCE_MS)
+        return now_ms - self.attended_at_ms <= (HUNG_ABSENCE_MS if self.has_hung else ABSENCE_MS)
 
     @property
     def _seen_ms(self) -> int:
@@ -125,7 +165,7 @@ class Standstill:
         """Return how long records have waited for a consumer that had the partition."""
         if not self.was_attended(now_ms):
             return 0
-        return round(now_ms - self.attended_since_ms) if self._seen_ms >= HUNG_MS else self._seen_ms
+        return round(now_ms - self.attended_since_ms) if self.has_hung else self._seen_ms
 
     def is_stuck(self, timeout_ms: int, now_ms: float) -> bool:
         """Whether records have waited for a consumer for `timeout_ms`. A timeout of -1 turns the check off."""
@@ -164,6 +204,8 @@ class Standstill:
             stalled_ms=round(now_ms - self.waiting_since_ms),
             seen_ms=self._seen_ms,
             absent_ms=None if self.attended_at_ms is None else round(now_ms - self.attended_at_ms),
+            present_ms=0 if self.attended_at_ms is None else round(self.attended_at_ms - self.present_since_ms),
+            has_hung=self.has_hung,
         )
 
 
@@ -174,4 +216,6 @@ def restored(copy: StandstillCopy, copied_ms: float) -> Standstill:
     if copy.absent_ms is not None:
         standstill.attended_at_ms = copied_ms - copy.absent_ms
         standstill.attended_since_ms = standstill.attended_at_ms - copy.seen_ms
+        standstill.present_since_ms = standstill.attended_at_ms - copy.present_ms
+        standstill.has_hung = copy.has_hung
     return standstill

@@ -49,6 +49,8 @@ class Question(Struct, frozen=True, array_like=True, gc=False):
     previous: Unread | None
     client_id: str | None
     """If this client has lately asked the leader where to begin, that offset replaces `position`."""
+    was_told: bool
+    """Whether `position` was found in that way. A lower offset is then probably that of another program."""
     told_offset: int | None = None
     """Where that client has begun, if the coordinator knows it."""
 
@@ -130,22 +132,29 @@ class UnreadRecords:
     def _without_reading(self, replica: Replica, question: Question) -> Unread:
         """Return what is known without a read. If `waits` is None, a search must continue at `offset`."""
         told = self._told_offset(question)
-        position = question.position if told is None else told
+        position = question.position
+        if told is not None:
+            position = max(told, position) if question.was_told and position is not None else told
         if position is None:
             position = replica.high_watermark
         log_version = (replica.leader_epoch, replica.log.compaction.removals_count)
         offset = max(position, replica.earliest_offset)
         waits: bool | None = None
         timestamp_ms = None
+        searched_offset = 0
         previous = question.previous
         is_valid = previous is not None and (previous.position, previous.log_version) == (position, log_version)
         if previous is not None and is_valid and previous.offset >= offset:
             offset = previous.offset
             waits = previous.waits or None
             timestamp_ms = previous.timestamp_ms
+            searched_offset = previous.searched_offset
         if not waits and offset >= replica.log.readable_end_offset(committed_only=True):
             waits = False
-        return Unread(position, waits, offset, timestamp_ms, log_version, told is not None)
+        is_at_start = position <= replica.earliest_offset
+        return Unread(
+            position, waits, offset, timestamp_ms, log_version, told is not None, is_at_start, searched_offset
+        )
 
 
 async def _search(replica: Replica, unread: Unread, on_progress: OnResponse, pace: Pace) -> None:
@@ -160,7 +169,7 @@ async def _search(replica: Replica, unread: Unread, on_progress: OnResponse, pac
         # A single offset may be the marker behind a group that has read everything, even if the log has forgotten it.
         on_progress(structs.replace(unread, waits=True))
         return
-    offset = max(first_offset, log.log_start_offset)
+    offset = max(first_offset, log.log_start_offset, unread.searched_offset)
     max_bytes = FIRST_READ_BYTES
     with suppress(RefusedError):
         while replica.is_leader and offset < log.readable_end_offset(committed_only=True):
@@ -171,7 +180,9 @@ async def _search(replica: Replica, unread: Unread, on_progress: OnResponse, pac
                 record_offset, timestamp_ms = record
                 known_ms = timestamp_ms if timestamp_ms >= 0 else None
                 on_progress(structs.replace(unread, waits=True, offset=record_offset, timestamp_ms=known_ms))
-            elif remote_count <= 0:
+            elif remote_count > 0:
+                on_progress(structs.replace(unread, searched_offset=next_offset))
+            else:
                 is_at_end = next_offset >= log.readable_end_offset(committed_only=True)
                 on_progress(structs.replace(unread, waits=False if is_at_end else None, offset=next_offset))
             await pace.pause_if_due()

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from broker.groups.group import GroupType
 from broker.groups.lag.copies import ShardCopy, StandstillCopies
-from broker.groups.lag.standstill import restored
+from broker.groups.lag.standstill import TimeLag, restored
 from broker.groups.lag.unread_records import UnreadRecords
 from broker.groups.lag.watched_group import WatchedGroup, readers_of, stuck_timeout_ms
 from broker.groups.log_loss_watch import GROUP_ID_SHOWN_MAX
@@ -27,12 +27,12 @@ from runtime.background.backoff import wait_for_event
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
     from broker.calls.broker_calls import BrokerCalls
     from broker.groups.group import Group
     from broker.groups.host import GroupHost
-    from broker.groups.lag.standstill import Standstill, TimeLag
+    from broker.groups.lag.standstill import Standstill
     from broker.groups.lag.unread_records import OnResponse, Question
     from broker.groups.lag.watched_group import Readers
     from broker.groups.shard import GroupShard
@@ -74,6 +74,7 @@ class StandstillWatch:
         """How many groups the last round has left out because of `PARTITIONS_MAX`."""
         groups.on_groups_loaded = self._is_due.set
         groups.on_last_leave = self._on_last_leave
+        groups.on_deleted = self._on_deleted
 
     # ---- rounds
 
@@ -122,7 +123,9 @@ class StandstillWatch:
             is_omitted = len(questions) + len(partitions) > PARTITIONS_MAX
             omitted_count += is_omitted
             if partitions and not is_omitted:
-                questions += await pace.collect(watched.questions(group, partitions, readers, self._node.image))
+                image = self._node.image
+                timeout_ms = stuck_timeout_ms(group_id, image)
+                questions += await pace.collect(watched.questions(group, partitions, readers, image, timeout_ms))
                 observed.append((shard, group_id, watched))
             else:
                 del self._shards[shard][group_id]
@@ -146,8 +149,7 @@ class StandstillWatch:
         self._shards = {shard: self._shards[shard] for shard in shards if shard in self._shards}
         if not (new := [shard for shard in shards if shard not in self._shards]):
             return
-        in_use = [shard.replica.key[1] for shard in new if len(shard.groups) > len(shard.core.shares.groups)]
-        copies = await self._copies.recall(in_use) if in_use else {}
+        copies = await self._copies.recall([shard.replica.key[1] for shard in new])
         now_ms = self._node.clock.monotonic_ms()
         pace = Pace()
         for shard in new:
@@ -184,13 +186,21 @@ class StandstillWatch:
         """Return the group's state. It is kept only if the shard's copies have been recalled."""
         of_shard = self._shards.get(shard, {})
         if group_id not in of_shard:
-            of_shard[group_id] = WatchedGroup(self._node.clock.monotonic_ms)
+            of_shard[group_id] = WatchedGroup(self._node.clock)
         return of_shard[group_id]
 
     def _on_last_leave(self, shard: GroupShard, group: Group) -> None:
         """Note what the last members have, because a consumer that crashes at once is gone before the next round."""
         if shard in self._shards and group.type is not GroupType.SHARE:
             self._watched(shard, group.group_id).departed = dict(readers_of(group, self._node.image))
+
+    def _on_deleted(self, group_id: str) -> None:
+        """Forget a group that a user has deleted. One that has only expired may still be stuck."""
+        for groups in self._shards.values():
+            if (watched := groups.get(group_id)) is not None:
+                watched.standstills = {}
+                watched.departed = {}
+                watched.stuck = []
 
     async def _send_copies(self, observed: list[tuple[GroupShard, str, WatchedGroup]], pace: Pace) -> None:
         now_ms = self._node.clock.monotonic_ms()
@@ -223,12 +233,13 @@ class StandstillWatch:
             return {}
         is_left_out = self.omitted_count > 0 or group.is_long_idle(self._node.clock.wall_ms())
         if is_left_out and group.group_id not in self._shards.get(shard, ()):
-            watched = WatchedGroup(self._node.clock.monotonic_ms)
+            watched = WatchedGroup(self._node.clock)
         else:
             watched = self._watched(shard, group.group_id)
         pace = Pace()
         readers = dict(await pace.collect(readers_of(group, self._node.image)))
-        questions = await pace.collect(watched.questions(group, partitions, readers, self._node.image))
+        timeout_ms = stuck_timeout_ms(group.group_id, self._node.image)
+        questions = await pace.collect(watched.questions(group, partitions, readers, self._node.image, timeout_ms))
         with suppress(TimeoutError):
             async with asyncio.timeout(REFRESH_S):
                 await self.unread_records.find(questions)
@@ -248,15 +259,24 @@ class StandstillWatch:
     def time_lag(self, standstill: Standstill) -> TimeLag:
         return standstill.time_lag(now_ms=self._node.clock.monotonic_ms(), wall_ms=self._node.clock_check.certain_ms())
 
+    def greatest_lag(self, standstills: Iterable[Standstill | None]) -> TimeLag:
+        """Return the greatest figures of some partitions. A figure is unknown if it is so where records may wait."""
+        lags = []
+        for standstill in standstills:
+            lag = TimeLag() if standstill is None else self.time_lag(standstill)
+            if standstill is None or standstill.may_wait or lag != TimeLag():
+                lags.append(lag)
+        return TimeLag(*(None if None in figures else max(figures) for figures in zip(*lags, strict=True)))
+
     def is_stuck(self, group_id: str, standstill: Standstill) -> bool:
         return standstill.is_stuck(stuck_timeout_ms(group_id, self._node.image), self._node.clock.monotonic_ms())
 
     def stuck_groups(self) -> Iterator[tuple[str, int, Iterator[tuple[TopicPartition, Standstill]]]]:
         """Yield each group that had stuck partitions in the last round, their number, and those that still are."""
         for shard, group_id, watched in self._stuck:
-            if shard.leads and not shard.replica.is_isolated and (group := shard.groups.get(group_id)) is not None:
+            if shard.leads and not shard.replica.is_isolated:
                 timeout_ms = stuck_timeout_ms(group_id, self._node.image)
-                yield group_id, len(watched.stuck), watched.still_stuck(group, timeout_ms)
+                yield group_id, len(watched.stuck), watched.still_stuck(shard.groups.get(group_id), timeout_ms)
 
     def findings(self) -> Iterator[Finding]:
         """Yield a notice for each of the first stuck groups, and one for the rest."""

@@ -4,13 +4,15 @@ A partition is *attended* if one of these has happened since the last round:
 - A member has had it. During a rebalance all partitions of the subscribed topics count, because a group whose members
   keep crashing may never be stable when it is looked at.
 - An HTTP consumer has assigned it to itself.
-- A consumer has committed the same offset again. That is the only sign of a Kafka consumer that is no member.
+- A consumer keeps committing the same offset. That is the only sign of a Kafka consumer that is no member.
 """
 
-from collections.abc import Callable, Collection, Iterator
+import math
+from collections.abc import Collection, Iterator
 from functools import partial
 from typing import Final
 
+from broker.clock import Clock
 from broker.groups.group import Group, GroupState
 from broker.groups.lag.standstill import Standstill, Unread
 from broker.groups.lag.unread_records import OnResponse, Question
@@ -52,12 +54,12 @@ def stuck_timeout_ms(group_id: str, image: Image) -> int:
 class WatchedGroup:
     """The standstills of one group id. They outlast the group, which expires if it is empty and has no commit."""
 
-    __slots__ = ("_clock_ms", "_generation", "_rebalanced_ms", "departed", "standstills", "stuck")
+    __slots__ = ("_clock", "_generation", "_rebalanced_ms", "departed", "standstills", "stuck")
 
-    def __init__(self, clock_ms: Callable[[], float]) -> None:
-        self._clock_ms = clock_ms
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
         self._generation = -1
-        self._rebalanced_ms = 0.0
+        self._rebalanced_ms = -math.inf
         self.standstills: dict[TopicPartition, Standstill] = {}
         self.departed: Readers = {}
         """What the members had when the group last became empty, unless a round has taken that into account."""
@@ -66,7 +68,7 @@ class WatchedGroup:
 
     def partitions(self, group: Group | None, readers: Readers) -> Collection[TopicPartition]:
         """Return the partitions that a round observes, and forget the others."""
-        now_ms = self._clock_ms()
+        now_ms = self._clock.monotonic_ms()
         committed = [] if group is None else group.offsets.of_topics(group.offsets.by_topic)
         wanted = dict.fromkeys([*readers, *committed])
         for partition in list(self.standstills):
@@ -80,13 +82,20 @@ class WatchedGroup:
         return wanted
 
     def questions(
-        self, group: Group | None, partitions: Collection[TopicPartition], readers: Readers, image: Image
+        self,
+        group: Group | None,
+        partitions: Collection[TopicPartition],
+        readers: Readers,
+        image: Image,
+        timeout_ms: int,
     ) -> Iterator[tuple[Question, OnResponse]]:
         """Yield a question for the leader of each partition that exists, with the function that takes the response."""
         if group is not None and group.generation_id != self._generation:
+            # A group that is only new to this coordinator has begun long ago, and others may have asked the leaders.
+            if self._generation >= 0 or self._clock.wall_ms() - group.state_since_ms <= STARTING_MS:
+                self._rebalanced_ms = self._clock.monotonic_ms()
             self._generation = group.generation_id
-            self._rebalanced_ms = self._clock_ms()
-        is_starting = self._clock_ms() - self._rebalanced_ms <= STARTING_MS
+        is_starting = self._clock.monotonic_ms() - self._rebalanced_ms <= STARTING_MS
         for partition in partitions:
             topic = image.topic(partition.topic)
             if topic is None or not 0 <= partition.partition < len(topic.partitions):
@@ -97,14 +106,16 @@ class WatchedGroup:
             is_attended = partition in readers
             client_id = None
             if commit is not None:
-                is_repeated = standstill.commit_timestamp_ms not in (None, commit.commit_timestamp_ms)
+                is_repeated = standstill.note_commit(commit.commit_timestamp_ms, self._clock.monotonic_ms())
                 is_copied = MIRROR_SOURCE in topic.configs and not commit.is_own
                 is_attended = is_attended or (is_repeated and not is_copied)
-                standstill.commit_timestamp_ms = commit.commit_timestamp_ms
             elif is_starting and standstill.told_generation != self._generation:
                 client_id = readers.get(partition)
-            question = Question(topic.topic_id, partition.partition, standstill.position, standstill.unread, client_id)
-            yield question, partial(self._observe, standstill, is_attended=is_attended)
+            was_told = standstill.told_generation is not None
+            question = Question(
+                topic.topic_id, partition.partition, standstill.position, standstill.unread, client_id, was_told
+            )
+            yield question, partial(self._observe, standstill, is_attended=is_attended, timeout_ms=timeout_ms)
 
     def _standstill_at(self, partition: TopicPartition, topic: Topic, commit: CommittedOffset | None) -> Standstill:
         """Return the partition's state, which is a new one if the commit has moved or the topic was recreated."""
@@ -116,20 +127,20 @@ class WatchedGroup:
         self.standstills[partition] = standstill
         return standstill
 
-    def _observe(self, standstill: Standstill, unread: Unread | None, *, is_attended: bool) -> None:
+    def _observe(self, standstill: Standstill, unread: Unread | None, *, is_attended: bool, timeout_ms: int) -> None:
         if unread is not None and unread.is_told:
             standstill.told_generation = self._generation
-        standstill.observe(unread, is_attended=is_attended, now_ms=self._clock_ms())
+        standstill.observe(unread, is_attended=is_attended, timeout_ms=timeout_ms, now_ms=self._clock.monotonic_ms())
 
     def find_stuck(self, timeout_ms: int) -> None:
         """Bring `stuck` up to date, at the end of a round."""
-        now_ms = self._clock_ms()
+        now_ms = self._clock.monotonic_ms()
         stuck = (partition for partition, at in self.standstills.items() if at.is_stuck(timeout_ms, now_ms))
         self.stuck = sorted(stuck, key=lambda partition: (-self.standstills[partition].attended_ms(now_ms), partition))
 
-    def still_stuck(self, group: Group, timeout_ms: int) -> Iterator[tuple[TopicPartition, Standstill]]:
+    def still_stuck(self, group: Group | None, timeout_ms: int) -> Iterator[tuple[TopicPartition, Standstill]]:
         """Yield the partitions of `stuck`, except those that a commit or a new timeout has freed since the round."""
-        now_ms = self._clock_ms()
+        now_ms = self._clock.monotonic_ms()
         for partition in self.stuck:
             standstill = self.standstills.get(partition)
             commit = commit_of(group, partition)

@@ -233,7 +233,8 @@ const waitText = (ms) => (ms < 1000 && ms !== null ? "0 s" : duration(ms));
 /** The greatest age of the partitions' oldest records; null if a partition that is or may be behind has none. */
 function oldestAge(lags) {
   const known = lags.filter((one) => Number.isInteger(one.oldest_age_ms));
-  const isLacking = lags.some((one) => one.oldest_age_ms === null && (one.lag > 0 || one.log_end_offset === null));
+  const mayWait = (one) => one.lag > 0 || one.stalled_ms > 0 || one.log_end_offset === null;
+  const isLacking = lags.some((one) => one.oldest_age_ms === null && mayWait(one));
   return isLacking || known.length === 0 ? null : known.reduce((most, one) => Math.max(most, one.oldest_age_ms), 0);
 }
 

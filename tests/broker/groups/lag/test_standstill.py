@@ -22,7 +22,9 @@ def stuck_minutes(minutes, *, waits=lambda _: True, is_attended=lambda _: True, 
     stuck = []
     for minute in minutes:
         unread = None if waits(minute) is None else found(waits=waits(minute))
-        standstill.observe(unread, is_attended=is_attended(minute), now_ms=minute * MINUTE_MS)
+        standstill.observe(
+            unread, is_attended=is_attended(minute), timeout_ms=15 * MINUTE_MS, now_ms=minute * MINUTE_MS
+        )
         if standstill.is_stuck(15 * MINUTE_MS, minute * MINUTE_MS):
             stuck.append(minute)
     return stuck
@@ -44,12 +46,23 @@ def test_a_consumer_that_was_stopped_is_never_stuck():
     assert stuck_minutes(range(120), is_attended=lambda minute: minute < 2) == []
 
 
-def test_a_consumer_that_crashes_every_six_minutes_stays_stuck_between_its_starts():
-    assert stuck_minutes(range(30), is_attended=lambda minute: minute % 6 == 0) == list(range(15, 30))
+def test_a_consumer_that_crashes_every_six_minutes_is_stuck_from_its_first_start_after_the_timeout():
+    assert stuck_minutes(range(30), is_attended=lambda minute: minute % 6 == 0) == list(range(18, 30))
 
 
 def test_a_consumer_that_hangs_and_drops_out_after_five_minutes_is_stuck_for_a_day():
     assert stuck_minutes(range(2 * DAY), is_attended=lambda minute: minute <= 5) == list(range(15, DAY + 6))
+
+
+def test_two_short_runs_of_a_consumer_are_no_hang():
+    assert stuck_minutes(range(120), is_attended=lambda minute: minute in (0, 5)) == []
+
+
+def test_a_group_with_a_long_timeout_may_be_stopped_long_after_a_commit():
+    standstill = Standstill(TOPIC_ID, 5, 5)
+    for minute in range(10):
+        standstill.observe(found(), is_attended=True, timeout_ms=60 * MINUTE_MS, now_ms=minute * MINUTE_MS)
+    assert not standstill.is_stuck(60 * MINUTE_MS, 70 * MINUTE_MS)
 
 
 def test_a_leader_that_is_silent_for_a_while_neither_restarts_the_time_nor_ends_the_notice():
@@ -77,7 +90,7 @@ def test_a_copy_continues_on_a_broker_with_another_clock():
 def test_a_timestamp_decides_only_the_age(timestamp_ms, wall_ms, age_ms):
     standstill = Standstill(TOPIC_ID, 5, 5)
     for now_ms in (0, MINUTE_MS):
-        standstill.observe(found(timestamp_ms=timestamp_ms), is_attended=True, now_ms=now_ms)
+        standstill.observe(found(timestamp_ms=timestamp_ms), is_attended=True, timeout_ms=15 * MINUTE_MS, now_ms=now_ms)
     assert standstill.time_lag(now_ms=MINUTE_MS, wall_ms=wall_ms) == (age_ms, MINUTE_MS)
     assert not standstill.is_stuck(15 * MINUTE_MS, MINUTE_MS)
 
@@ -85,9 +98,9 @@ def test_a_timestamp_decides_only_the_age(timestamp_ms, wall_ms, age_ms):
 def test_what_was_not_observed_is_unknown_and_not_zero():
     standstill = Standstill(TOPIC_ID, 5, 5)
     assert standstill.time_lag(now_ms=0, wall_ms=WALL_MS) == (None, None)
-    standstill.observe(found(timestamp_ms=WALL_MS - 7), is_attended=True, now_ms=0)
+    standstill.observe(found(timestamp_ms=WALL_MS - 7), is_attended=True, timeout_ms=15 * MINUTE_MS, now_ms=0)
     assert standstill.time_lag(now_ms=0, wall_ms=WALL_MS) == (7, None)
-    standstill.observe(None, is_attended=True, now_ms=1)
+    standstill.observe(None, is_attended=True, timeout_ms=15 * MINUTE_MS, now_ms=1)
     assert standstill.time_lag(now_ms=1, wall_ms=WALL_MS) == (None, None)
 
 

@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from broker.groups.lag import unread_records, watch
+from broker.groups.lag.start_offsets import StartOffsets
 from tests.api.kafka.harness.group_requests import coordinator
 from tests.api.kafka.harness.raw_client import RawClient
 from tests.cli.backups.sites import records, running_site
@@ -89,7 +90,7 @@ async def test_a_repeated_commit_is_stuck_and_the_setting_and_a_commit_end_that(
         await until(lambda: scene.wall_ms() > before_ms)
         await scene.site.commit("g", 1)
 
-    assert await scene.after(16, commit_again) == ""
+    assert await scene.after(17, commit_again) == ""
     assert "group 'g' is stuck in t-0 at offset 1: records have waited 15 min" in await scene.after(1, commit_again)
     assert scene.site.node.health().healthy
     for value, is_stuck in [("-1", False), ("3600000", False), ("60000", True)]:
@@ -121,6 +122,49 @@ async def test_a_member_that_no_round_ever_sees_is_stuck_without_a_commit(scene)
             await scene.beat(-1)
 
     assert "stuck in t-0 at offset 0: records have waited 15 min for its first commit" in await scene.after(16, crash)
+
+
+async def test_a_member_that_hangs_without_a_commit_stays_stuck_after_its_group_has_expired(scene):
+    await scene.beat(0)
+    await scene.begin_at(EARLIEST)
+    await scene.after(6)
+    await scene.beat(-1)
+    (row,) = (await scene.site.http("GET", "/consumer-groups/g/lags"))["data"]
+    assert (row["consumer_id"], row["stalled_ms"] // 60_000) == (None, 5)
+    await scene.groups.expire_offsets()
+    await until(lambda: scene.groups.group("g") is None)
+    assert "stuck in t-0 at offset 0" in await scene.after(10)
+
+
+async def test_deleting_a_group_ends_its_notice(scene):
+    await scene.beat(0)
+    await scene.begin_at(EARLIEST)
+    assert await scene.after(16)
+    await scene.beat(-1)
+    await scene.site.http("DELETE", "/consumer-groups/g")
+    assert await scene.after(1) == ""
+
+
+async def test_a_trim_is_no_progress_of_a_crashing_member_without_a_commit(scene):
+    async def crash(minute):
+        if minute == 8:
+            await scene.site.http("POST", "/topics/t/partitions/0/records:trim", json={"before_offset": 1})
+        await scene.beat(0)
+        await scene.begin_at(EARLIEST)
+        await scene.beat(-1)
+
+    assert "stuck in t-0 at offset 1" in await scene.after(16, crash)
+
+
+async def test_another_reader_with_the_same_client_id_does_not_move_a_members_start_back(scene):
+    await scene.beat(0)
+    await scene.begin_at(LATEST)
+    await scene.after(5)
+    scene.watch.unread_records.start_offsets = StartOffsets()  # the leader has forgotten that question by now
+    await scene.beat(-1)
+    await scene.beat(0)
+    await scene.begin_at(EARLIEST)
+    assert await scene.after(17) == ""
 
 
 async def test_a_member_that_begins_at_the_end_is_stuck_only_on_a_new_record(scene):
