@@ -39,24 +39,25 @@ class PausedStores:
         return call
 
 
-def counts_of_duckdb(lake, form, folder):
+def counts_of_duckdb(lake, folder):
     """How often each partition and offset is in the files that a glob finds in a copy of the whole folder."""
-    duckdb = pytest.importorskip("duckdb")
+    import duckdb  # noqa: PLC0415 - slow, and only one test needs it
+
     for name, data in lake.all_files().items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(data)
-    columns = "_partition, _offset" if form == "parquet" else 'partition_id, "offset"'
-    return duckdb.sql(f"SELECT {columns}, count(*) FROM '{folder}/**/*.{form}' GROUP BY ALL ORDER BY ALL").fetchall()
+    return duckdb.sql(
+        f"SELECT _partition, _offset, count(*) FROM '{folder}/**/*.parquet' GROUP BY ALL ORDER BY ALL"
+    ).fetchall()
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("form", ["ndjson"])
-async def test_x1_duckdb_counts_each_offset_once_after_a_kill_at_any_step(site, kraft, new_lake, tmp_path, form):
+async def test_x1_duckdb_counts_each_offset_once_after_a_kill_at_any_step(site, kraft, new_lake, tmp_path):
     await write(site, 3, 2)
     lakes = {}
     for step in itertools.count(1):
         lake = new_lake(f"lake{step}")
-        command = (sys.executable, "-m", "tests.cli.exports.killed_run", str(step), *lake.export(f"g{step}", form))
+        command = (sys.executable, "-m", "tests.cli.exports.killed_run", str(step), *lake.export(f"g{step}", "parquet"))
         process = await asyncio.create_subprocess_exec(*command, "-q", "-b", site.servers, cwd=PROJECT)
         if await process.wait() == 0:
             break
@@ -66,8 +67,8 @@ async def test_x1_duckdb_counts_each_offset_once_after_a_kill_at_any_step(site, 
     await write(site, 2, 2)
     for group, lake in reversed(lakes.items()):  # the last run's lock has not expired yet
         before = lake.files()
-        await kraft(site, *lake.export(group, form))
-        assert counts_of_duckdb(lake, form, tmp_path / group) == [(*row, 1) for row in rows(5, 4)], group
+        await kraft(site, *lake.export(group, "parquet"))
+        assert counts_of_duckdb(lake, tmp_path / group) == [(*row, 1) for row in rows(5, 4)], group
         assert lake.files().items() >= before.items()
         assert await committed(site, group) == {0: 5, 1: 4}
         assert len(lake.all_files()) - len(lake.files()) == 2, "only the state, and the lock or the bucket's test"
