@@ -149,6 +149,17 @@ class QuotaReserve:
             return min(len(self._pieces) + 1, PIECES_COUNT) * self._piece_bytes - 1
         return free_bytes
 
+    def fits_quota(self, size_bytes: int) -> bool:
+        """Try to allocate so many bytes, because a large copy would otherwise find the quota by using it up."""
+        if self.is_quota_reached or not self._pieces or size_bytes < self._piece_bytes // HEADROOM_PARTS:
+            return True
+        try:
+            with self._refilling:  # both use one name
+                self._storage.close(self._allocate(size_bytes))
+        except OSError as error:
+            return error.errno not in OVER_QUOTA
+        return True
+
     def pwrite(self, handle: int, data: Bytes, position: int, /) -> int:
         given_up_count = self._given_up_count
         try:

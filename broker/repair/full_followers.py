@@ -170,8 +170,7 @@ class FullFollowers:
 
     async def _free_disk(self, copies: list[_Copy]) -> None:
         """Make as few of one disk's copies as end its shortage, or none if even all of them would not end it."""
-        disk = copies[0].replica.log.disk
-        lacking_bytes = disk.reserved_bytes - disk.free_bytes()
+        lacking_bytes = copies[0].replica.log.disk.lacking_bytes()
         if sum(copy.gained_bytes for copy in copies) < lacking_bytes:
             return
         for copy in sorted(copies, key=lambda copy: copy.gained_bytes, reverse=True):
@@ -203,9 +202,13 @@ class FullFollowers:
                 size_bytes=log.size_bytes,
                 leader_size_bytes=copy.size_bytes,
             )
-            self._copied_bytes[replica.key] = copy.size_bytes
             self._behind_since_ms.pop(replica, None)
-            replica.truncate_fully_and_start_at(log.log_start_offset)
+            generation = log.generation
+            try:
+                replica.truncate_fully_and_start_at(log.log_start_offset)
+            finally:
+                if log.generation != generation:  # a refusal may come before or after the records are deleted
+                    self._copied_bytes[replica.key] = copy.size_bytes
         return True
 
     async def _log_sizes(self, call: LogSizes) -> list[int | None]:

@@ -24,8 +24,8 @@ class LogSync:
         "_handles",
         "directories",
         "error",
+        "failed_path",
         "generation",
-        "has_synced_segments",
         "is_done",
         "log",
         "paths",
@@ -57,8 +57,8 @@ class LogSync:
         self.directories = directories
         self.proof_sequence = 0
         """The sequence number of the write of the directory's proof that this sync covers, or 0 if it covers none."""
-        self.has_synced_segments = False
-        """Whether an `error` concerns a small file or a folder, which other logs may share."""
+        self.failed_path: str | None = None
+        """The small file or the folder that an `error` concerns, or None if it concerns a segment."""
         self.is_done = False
         self.error: OSError | None = None
 
@@ -69,15 +69,16 @@ class LogSync:
 
     def run(self) -> None:
         """Sync all files and directories, and set either `is_done` or `error`. Any thread may call this."""
+        path: str | None = None
         try:
             for handle in self._handles:
                 self.storage.fdatasync(handle)
-            self.has_synced_segments = True
             for path in self.paths:
                 self._sync_path(path)
-            for directory in self.directories:
-                self._sync_directory(directory)
+            for path in self.directories:
+                self._sync_directory(path)
         except OSError as error:
+            self.failed_path = path
             self.error = error
         else:
             self.is_done = True

@@ -25,6 +25,8 @@ from logstore.segments.segments import discard_segments
 from logstore.storage import OUT_OF_DESCRIPTORS
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from logstore.log.log_state import LogState
     from logstore.log_config import LogConfig
     from logstore.segments.segment import Segment
@@ -88,9 +90,9 @@ def _seal(log: LogState, old: Segment, next_base_offset: int) -> None:
         old.flush_indexes()
         if log.recovery_point[1:] != (old.base_offset, old.size_bytes):
             handle = disk.open_files.handle(old.file)
-            _sync_file(log, handle)
+            _sync(log, partial(disk.storage.fdatasync, handle))
             if log.has_unsynced_names or log.compaction.has_unsynced_names:
-                disk.storage.fsync_directory(log.folder)
+                _sync(log, partial(disk.storage.fsync_directory, log.folder))
     except OSError as error:
         if error.errno in OUT_OF_DESCRIPTORS:
             raise descriptor_refusal(error) from error
@@ -100,11 +102,15 @@ def _seal(log: LogState, old: Segment, next_base_offset: int) -> None:
     log.forget_unsynced([old])
 
 
-def _sync_file(log: LogState, handle: int) -> None:
-    """Sync a segment's file. If that stops the log, refuse the append, which has written nothing yet."""
+def _sync(log: LogState, sync: Callable[[], None]) -> None:
+    """Sync a segment or the folder. If that stops the log, refuse the append, which has written nothing yet."""
+    if log.sync_failure is not None:
+        log.check_writable()
     try:
-        log.disk.storage.fdatasync(handle)
+        sync()
     except OSError as error:
+        if error.errno in OUT_OF_DESCRIPTORS:
+            raise
         log.on_sync_failed(error)
         if log.disk.failure is None:
             log.check_writable()

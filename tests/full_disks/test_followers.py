@@ -24,13 +24,13 @@ SMALL_ID = 3
 
 
 @contextlib.asynccontextmanager
-async def full_follower(tmp_path, monkeypatch, replicas_count=3):
-    """Yield a cluster with a follower that has stored only the first 4 of 6 MB of live keys, and that follower's id."""
+async def full_follower(tmp_path, monkeypatch, replicas_count=3, reserved_mib=19):
+    """Yield a cluster with a follower that has stored only a part of 6 MB of live keys, and that follower's id."""
     monkeypatch.setattr("broker.disks.log_cleaning.CLOSING_PAUSE_MS", 100)
-    async with small_disks(tmp_path, monkeypatch, [200] * 3, [f"log.dir.reserved.bytes={19 * MIB}"]) as disks:
+    async with small_disks(tmp_path, monkeypatch, [200] * 3, [f"log.dir.reserved.bytes={reserved_mib * MIB}"]) as disks:
         await disks.create("t", 1, replicas_count, cleanup_policy="compact", min_insync_replicas="1")
         small_id = disks.replica().follower_states()[0].broker_id
-        disks.resize(small_id, 22 * MIB - disks.free_bytes(small_id))  # it may store down to 18 MiB
+        disks.resize(small_id, (reserved_mib + 3) * MIB - disks.free_bytes(small_id))
         for key in KEYS:
             await disks.write([(key, VALUE, (), 0)])
         await until(lambda: not disks.is_in_sync("t", small_id))
@@ -50,9 +50,12 @@ async def pass_rounds(disks, node_id):
         await until(lambda former=former: followers._stuck is not former)
 
 
-@pytest.mark.ci
-async def test_l12_a_full_follower_copies_the_log_again_after_its_keys_were_deleted(tmp_path, monkeypatch):
-    async with full_follower(tmp_path, monkeypatch) as (disks, small_id):
+@pytest.mark.long
+@pytest.mark.parametrize("reserved_mib", [pytest.param(19, marks=pytest.mark.ci), 16])
+async def test_l12_a_full_follower_copies_the_log_again_after_its_keys_were_deleted(
+    tmp_path, monkeypatch, reserved_mib
+):
+    async with full_follower(tmp_path, monkeypatch, reserved_mib=reserved_mib) as (disks, small_id):
         log = disks.log("t", small_id)
         await until(lambda: "a new copy would not free enough space" in disks.health())
         assert log.generation == 0

@@ -1,6 +1,7 @@
 """The reported free space may hide a quota, or count preallocated space as used. Neither stops a directory (S19)."""
 
 import errno
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -92,6 +93,36 @@ def test_s19_the_reserve_for_a_quota_is_given_up_on_a_disk_that_really_fills(mon
     monkeypatch.setattr(disk, "free_bytes", lambda _, real=disk.free_bytes: real(""))
     assert reserve.free_bytes("data") > 79_000
     assert not reserve.is_refill_due()
+
+
+def test_l12_the_cleaner_passes_over_a_segment_without_using_up_the_quota():
+    disk, reserve, owner = with_reserve(90_000)
+    log = owner.log(config=replace(COMPACT, segment_bytes=1 << 20))
+    for keys in ([0, *range(30)], [0] * 10):
+        for key in keys:
+            append_keyed(log, [(b"%d" % key, bytes(900))])
+        log.roll()
+    commit(owner, log)
+    assert 5000 < disk.free_bytes("") < 20_000
+    assert "quota" in clean(log).shortage.message
+    assert (log.segments[1].size_bytes < 2000, reserve.is_quota_reached) == (True, False)
+
+
+def test_s19_an_fsync_of_a_logs_index_without_space_stops_only_that_log():
+    disk = SimulatedStorage()
+    owner = Owner(disk).open(SMALL_SEGMENTS)
+    log = owner.log(config=SMALL_SEGMENTS)
+    append(log, [b"synced"])
+    owner.settle()
+    log.roll()
+    disk.fail("fdatasync", errno.EDQUOT, path="index")
+    append(log, [b"lost"])
+    owner.settle()
+    assert (log.durable_end_offset, log.is_usable, owner.directory.failure) == (1, False, None)
+    disk.calls.clear()
+    with pytest.raises(RefusedError, match="no space to fsync"):
+        log.roll()
+    assert "fdatasync" not in dict(disk.calls)
 
 
 @pytest.mark.parametrize("step", ["deletion", "retention"])

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from logstore.storage import PosixStorage
 from metadata.requests import ElectLeadersRequest, PartitionName
-from tests.schedules.sites import SchedulingSite, scheduling_site, text
+from tests.schedules.sites import SchedulingSite, eventually, scheduling_site, text
 from tests.waiting import until
 
 MIB = 1 << 20
@@ -87,9 +87,12 @@ class SmallDisks(SchedulingSite):
     async def transfer_leadership(self, name, node_id):
         partitions = (PartitionName(topic_id=self.node.image.topic(name).topic_id, partition=0),)
         request = ElectLeadersRequest(partitions=partitions, election="DESIGNATED", leader=node_id)
-        await until(lambda: node_id not in self.node.short_disks.full_ids)
-        await self.node.admin(request, timeout_s=30)
-        await until(lambda: self.nodes[node_id].replica(partitions[0].topic_id, 0).knows_high_watermark)
+
+        async def leads():  # the controller may still take that node for full
+            await self.node.admin(request, timeout_s=30)
+            return self.nodes[node_id].replica(partitions[0].topic_id, 0).knows_high_watermark
+
+        await eventually(leads)
 
     def health(self):
         """Return the findings of all nodes, each in a line."""

@@ -467,6 +467,10 @@ class SimulatedStorage:
     def total_bytes(self, path: str) -> int:
         return self.capacity_bytes
 
+    def fits_quota(self, size_bytes: int) -> bool:
+        del size_bytes
+        return True
+
     def lacks_inodes(self, path: str) -> bool:
         return False
 
