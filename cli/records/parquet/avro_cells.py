@@ -40,7 +40,7 @@ def read_cells(read: Reader, contents: Iterable[bytes], start: int) -> list[Any]
     for content in contents:
         try:
             cell, end = read(content, start)
-        except (ValueError, IndexError, struct.error):
+        except (ValueError, IndexError, OverflowError, struct.error):
             end = -1
         cells.append(cell if end == len(content) else UNREAD)
     return cells
@@ -186,12 +186,12 @@ def _enum_reader(symbols: tuple[str, ...]) -> Reader:
 
 
 def _record_reader(readers: list[Reader]) -> Reader:
-    def read(data: bytes, at: int) -> tuple[list[Any], int]:
+    def read(data: bytes, at: int) -> tuple[tuple[Any, ...], int]:
         cells = []
         for read_field in readers:
             cell, at = read_field(data, at)
             cells.append(cell)
-        return cells, at
+        return tuple(cells), at  # it takes half the memory of the list
 
     return read
 
@@ -205,7 +205,7 @@ def _collection_reader(column: Column) -> Reader:
     read_item = _record_reader([_read_text, _reader(column.item)]) if is_map else _reader(column.item)
 
     def read(data: bytes, at: int) -> tuple[Any, int]:
-        items = []
+        items: list[Any] = []
         count, at = _read_long(data, at)
         while count:
             if count < 0:  # the size of the block follows

@@ -5,6 +5,7 @@ reports no errors, and takes only the columns whose types obviously fit.
 """
 
 import uuid
+from itertools import pairwise
 from typing import Final
 
 import pyarrow as pa
@@ -160,6 +161,8 @@ def _collections(array: pa.ListArray, column: Column) -> pa.Array:
         encoded = _encode(members, column.item)
     else:
         keys, items = members.flatten()
+        names = keys.to_pylist()
+        _require(all(len(set(names[start:end])) == end - start for start, end in pairwise(offsets.to_pylist())))
         encoded = joined(_encode(keys, column.key), _encode(items, column.item))
     counts = pc.subtract(offsets[1:], offsets[:-1])
     blocks = joined(_longs(counts), pc.binary_join(pa.ListArray.from_arrays(offsets, encoded), b""))

@@ -1,7 +1,7 @@
 """The Arrow column that each type of a schema gets, and the column that several versions of a type share.
 
 A *cell* is one value of a column as a plain Python object, in the form in which Arrow stores it: a time is a number of
-its unit, a decimal or a UUID is bytes, a record is a list of its fields' cells, and a map is a dict.
+its unit, a decimal or a UUID is bytes, a record is a sequence of its fields' cells, and a map is a dict.
 
 A type that Parquet lacks gets a column of JSON text. These are unions of several types, records inside themselves,
 nested records without fields, and decimals with more than 38 digits, which DuckDB would read as floats.
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from itertools import accumulate, chain
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 import pyarrow as pa
@@ -193,8 +194,8 @@ def _records(cells: Sequence[Any], column: Column, wanted: pa.DataType, mask: pa
     if not wanted.num_fields:
         return pa.nulls(len(cells), wanted)
     arrays = {
-        field.name: array_of(own_cells, own, wanted.field(field.name).type)
-        for (field, own), own_cells in zip(column.fields, zip(*cells, strict=True), strict=True)
+        field.name: array_of(list(map(itemgetter(index), cells)), own, wanted.field(field.name).type)
+        for index, (field, own) in enumerate(column.fields)
     }
     children = [arrays[field.name] if field.name in arrays else pa.nulls(len(cells), field.type) for field in wanted]
     return pa.StructArray.from_arrays(children, fields=list(wanted), mask=mask)

@@ -1,6 +1,7 @@
 """The columns for the keys of a table's records, or those for their values.
 
-Invariant: every key and value is in its row, exactly. It is typed, or text, or else it keeps its bytes.
+Invariant: every key and value is in its row, exactly. It is typed, or text, or else it keeps its bytes. Only the
+fields of a Protobuf payload that its own schema lacks are left out, as in all decoded reads.
 """
 
 from __future__ import annotations
@@ -87,6 +88,7 @@ class ContentColumns:
         raws: list[bytes | None] = [None] * count
         rests: list[bytes | None] = [None] * count
         schema_ids: list[tuple[Sequence[int], pa.Array]] = []
+        type_names: list[tuple[Sequence[int], pa.Array]] = []
         typed: list[tuple[Sequence[int], pa.Array]] = []
         for decoder, group in self._groups(topics, contents, headers).items():
             indexes = group.indexes
@@ -94,6 +96,7 @@ class ContentColumns:
                 decoded = decoder.decode(group.contents, group.start)
                 typed.append((indexes, array_of(decoded.cells, decoder.column, self.type)))
                 schema_ids.append((indexes, pa.repeat(pa.scalar(decoder.schema_id, pa.int32()), len(indexes))))
+                type_names.append((indexes, pa.repeat(pa.scalar(decoder.column.type.name, pa.string()), len(indexes))))
                 converted.errors |= {indexes[at]: reason for at, reason in decoded.errors.items()}
                 for at, rest in decoded.rests.items():
                     rests[indexes[at]] = rest
@@ -117,6 +120,7 @@ class ContentColumns:
         if self._known:
             converted.arrays[record_columns.REST[self._part]] = pa.array(rests, pa.string()).cast(pa.json_())
             converted.arrays[record_columns.SCHEMA_ID[self._part]] = _in_order(schema_ids, count, pa.int32())
+            converted.arrays[record_columns.TYPE_NAME[self._part]] = _in_order(type_names, count, pa.string())
         return converted
 
     def _groups(

@@ -7,6 +7,7 @@ is one, because the same records would otherwise look different the next time.
 from __future__ import annotations
 
 import base64
+from collections import Counter
 from dataclasses import dataclass
 from functools import cached_property
 from http import HTTPStatus
@@ -29,7 +30,8 @@ if TYPE_CHECKING:
     from schemas.value_types import SchemaTypes
 
 UNKNOWN_SCHEMAS_MAX: Final = 1_000
-"""After so many, no further schema is looked up. Binary values that begin with a zero could each cost a request."""
+"""After so many in a topic's keys, or in its values, no further schema is looked up for those. Otherwise each binary
+key or value that begins with a zero could cost a request."""
 _UNUSABLE: Final = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.UNPROCESSABLE_ENTITY)
 
 
@@ -113,12 +115,12 @@ class Decoders:
     def __init__(self, client: HttpClient) -> None:
         self._client = client
         self._schemas: dict[tuple[str, SchemaKey], tuple[int, SchemaTypes] | str] = {}
-        self._unknown_count = 0
+        self._unknown_counts = Counter[tuple[str, str]]()
         self._decoders: dict[tuple[str, str, int, int], Decoder] = {}
 
     def find(self, topic: str, part: str, frame: Frame) -> Decoder | str:
         """Return the decoder for a key or value, or why it has none. `part` is "key" or "value"."""
-        found = self._schemas.get((topic, frame.schema)) or self._look_up(topic, frame.schema)
+        found = self._schemas.get((topic, frame.schema)) or self._look_up(topic, part, frame.schema)
         if isinstance(found, str):
             return found
         schema_id, types = found
@@ -136,8 +138,9 @@ class Decoders:
             self._decoders[key] = Decoder(self._client, topic, schema_id, column, schema_type_of(types), is_spread)
         return self._decoders[key]
 
-    def _look_up(self, topic: str, key: SchemaKey) -> tuple[int, SchemaTypes] | str:
-        if self._unknown_count >= UNKNOWN_SCHEMAS_MAX or (isinstance(key, int) and key > NUMBER_MAX):
+    def _look_up(self, topic: str, part: str, key: SchemaKey) -> tuple[int, SchemaTypes] | str:
+        is_no_id = isinstance(key, int) and key > NUMBER_MAX
+        if is_no_id or self._unknown_counts[topic, part] >= UNKNOWN_SCHEMAS_MAX:
             return f"{name_of(key)} is unknown"
         try:
             schema_id = key if isinstance(key, int) else self._id_of(topic, str(key))
@@ -145,7 +148,7 @@ class Decoders:
         except RequestFailure as failure:
             if failure.status not in _UNUSABLE:
                 raise
-            self._unknown_count += 1
+            self._unknown_counts[topic, part] += 1
             self._schemas[topic, key] = failure.message
         return self._schemas[topic, key]
 

@@ -7,17 +7,21 @@ import tempfile
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import accumulate
 from typing import BinaryIO, Final
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from cli.records.inputs.line_runs import RUN_RECORDS
+from cli.records.parquet.arrays import members_of
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 
 BATCH_BYTES: Final = 1 << 20
-_FIRST_BATCH_ROWS: Final = 16
+_BATCH_BYTES_MAX: Final = 16 << 20
+_FIRST_BATCH_ROWS: Final = 1
 _BUFFER_BYTES: Final = 1 << 16
 """How much of each column is read at once. Without a buffer, pyarrow would read a whole row group."""
 
@@ -41,19 +45,25 @@ class InputFile:
     def batches(self) -> Iterator[pa.StructArray]:
         """Yield all rows, in batches of about `BATCH_BYTES`.
 
-        The file does not say how large its rows are, because it stores a repeated value once. So each batch decides
-        the length of the next.
+        The file's sizes may be far too low, because it stores a repeated value once. So they are only a limit, and each
+        batch decides the length of the next.
         """
+        metadata = self._parquet.metadata
         read_count = 0
         with self._file, _reading():
+            groups = map(metadata.row_group, range(metadata.num_row_groups))
+            limits = (
+                group.num_rows * _BATCH_BYTES_MAX // max(1, group.total_byte_size) for group in groups if group.num_rows
+            )
+            rows_max = min([RUN_RECORDS, *limits])
             for batch in self._parquet.iter_batches(_FIRST_BATCH_ROWS, use_threads=False):
                 batch.validate(full=True)
                 fitting_count = len(batch) * BATCH_BYTES // max(1, batch.nbytes)
-                self._parquet.reader.set_batch_size(max(1, min(fitting_count, 4 * len(batch), RUN_RECORDS)))
+                self._parquet.reader.set_batch_size(max(1, min(fitting_count, 8 * len(batch), rows_max)))
                 read_count += len(batch)
-                yield batch.to_struct_array().cast(self.type)
-            if read_count != (stated_count := self._parquet.metadata.num_rows):
-                raise ValueError(f"it has {read_count:,} rows, but says that it has {stated_count:,}")
+                yield _as_type(batch.to_struct_array(), self.type)
+            if read_count != metadata.num_rows:
+                raise ValueError(f"it has {read_count:,} rows, but says that it has {metadata.num_rows:,}")
 
 
 @contextmanager
@@ -74,6 +84,28 @@ def _seekable(descriptor: int) -> BinaryIO:
     with file:
         shutil.copyfileobj(file, copy)
     return copy
+
+
+def _as_type(array: pa.Array, plain: pa.DataType) -> pa.Array:
+    """Return the array with its `_plain_type`. A nested cast of pyarrow gives columns of nulls a wrong length."""
+    if array.type == plain:
+        return array
+    if isinstance(array, pa.ExtensionArray) and plain != pa.json_():
+        return _as_type(array.storage, plain)
+    if not pa.types.is_nested(plain):
+        return array.cast(plain)
+    mask = array.is_null()
+    if pa.types.is_struct(plain):
+        children = [_as_type(child, field.type) for child, field in zip(array.flatten(), plain, strict=True)]
+        return pa.StructArray.from_arrays(children, fields=list(plain), mask=mask)
+    if pa.types.is_map(plain):
+        members, offsets = members_of(array)
+        keys, items = members.flatten()
+        return pa.MapArray.from_arrays(
+            offsets, _as_type(keys, plain.key_type), _as_type(items, plain.item_type), mask=mask
+        )
+    offsets = pa.array(accumulate(pc.list_value_length(array).fill_null(0).to_pylist(), initial=0), pa.int32())
+    return pa.ListArray.from_arrays(offsets, _as_type(array.flatten(), plain.value_type), mask=mask)
 
 
 def _plain_type(arrow: pa.DataType) -> pa.DataType:

@@ -24,7 +24,7 @@ from cli.records.parquet.input_file import InputFile
 from cli.records.parquet.json_rows import UnfitValueError, json_values, text_of
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
-from schemas.framing import KEY_HEADER, VALUE_HEADER, frame_of, prefix_of
+from schemas.framing import KEY_HEADER, VALUE_HEADER, prefix_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -42,6 +42,7 @@ _EXPORTED_TYPES: Final = {
     record_columns.HEADERS: pa.list_(pa.struct([("name", pa.string()), ("value", pa.binary())])),
     **dict.fromkeys(record_columns.RAW.values(), pa.binary()),
     **dict.fromkeys(record_columns.REST.values(), pa.string()),
+    **dict.fromkeys(record_columns.TYPE_NAME.values(), pa.string()),
     **dict.fromkeys(record_columns.SCHEMA_ID.values(), pa.int32()),
 }
 """The types to which the columns of an export are cast, because a tool that has rewritten it may have changed them."""
@@ -55,6 +56,8 @@ class ParquetOptions:
     time_field: TimeField | None
     encoders: Mapping[str, SchemaEncoder]
     """The encoder for each of "key" and "value" that has a schema."""
+    check_raw: Callable[[str, bytes, Headers], None] | None = None
+    """Gets the part, the bytes and the headers of each raw key or value, and may raise UnfitValueError."""
 
 
 class _Contents:
@@ -66,6 +69,21 @@ class _Contents:
         types = None if encoder is None else encoder.types()
         self._column = None if types is None else column_of(types, types.root)
         self._is_avro = types is not None and schema_type_of(types) == "AVRO"
+        self._other_messages = (
+            set() if types is None else {types.types[at].name for at in types.messages.values() if at != types.root}
+        )
+        self._type_name: str | None = None
+
+    def check_type_names(self, names: pa.Array) -> None:
+        """Refuse rows whose record types the schema would merge, because it encodes every row as the same type."""
+        for name in names.drop_null().unique().to_pylist() if self._encoder else ():
+            self._type_name = self._type_name or name
+            if name != self._type_name or name in self._other_messages:
+                column = record_columns.TYPE_NAME[self._part]
+                raise UnfitValueError(
+                    f"the {self._part} is a {name}, but would be written as another type: copy such a topic with "
+                    f"--format ndjson, or remove the column {column} to accept that"
+                )
 
     def of_typed(self, array: pa.Array, name: str, rests: pa.Array | None = None) -> list[bytes]:
         """Convert the items of the column `name`, which is empty for whole rows."""
@@ -113,7 +131,7 @@ class ParquetInput:
         """The batches between the two steps, each with the number of its first row."""
         self._contents = {part: _Contents(part, options.encoders.get(part)) for part in ("key", "value")}
         names = self._file.type.names
-        self._is_export = record_columns.TOMBSTONE in names and record_columns.RAW["value"] in names
+        self._is_export = record_columns.TOMBSTONE in names
         time_name = None if options.time_field is None else options.time_field.name
         for option, name in (("--key-field", options.key_field), ("--time-field", time_name)):
             if name is not None and name not in names:
@@ -193,23 +211,31 @@ class ParquetInput:
             found = columns.get(name, pa.nulls(len(run)))
             columns[name] = (found.storage if found.type == pa.json_() else found).cast(arrow)
         headers = _headers_of(columns[record_columns.HEADERS])
+        partitions = columns[record_columns.PARTITION]
         if keys is None:
             keys = self._exported("key", columns, headers)
+            # A key with another schema id, or as JSON, has other bytes, and so belongs in another partition.
+            encoder = self._options.encoders.get("key")
+            is_changed = pc.not_equal(columns[record_columns.SCHEMA_ID["key"]], encoder.schema_id if encoder else -1)
+            is_changed = pc.and_(is_changed.fill_null(fill_value=False), columns[record_columns.RAW["key"]].is_null())
+            partitions = pc.if_else(is_changed, None, partitions)
         else:
+            partitions = pa.nulls(len(run), pa.int32())
             _remove_schema_header("key", headers, [True] * len(run))
         values = self._exported("value", columns, headers)
-        partitions = columns[record_columns.PARTITION].to_pylist()
-        if min(filter(None, partitions), default=0) < 0:
+        if pc.less(partitions, 0).true_count:
             raise UnfitValueError(f"{record_columns.PARTITION} is negative")
-        return list(map(Line, run.numbers, keys, values, headers, times_ms, partitions))
+        return list(map(Line, run.numbers, keys, values, headers, times_ms, partitions.to_pylist()))
 
     def _exported(self, part: str, columns: dict[str, pa.Array], headers: list[Headers]) -> list[bytes | None]:
         """Return the keys or the values of an export. Each is either raw, or text, or typed, or null."""
         name = record_columns.CONTENT[part]
         raws = columns[record_columns.RAW[part]]
         contents: list[bytes | None] = raws.to_pylist()
-        if raws.null_count < len(raws) and any(frame_of(raw, (), is_key=False) for raw in filter(None, contents)):
-            self._notice_once(f"A {part} that the export has not decoded keeps its bytes, with its old schema id.")
+        if raws.null_count < len(raws) and self._options.check_raw is not None:
+            for raw, own_headers in zip(contents, headers, strict=True):
+                if raw is not None:
+                    self._options.check_raw(part, raw, own_headers)
         array = columns.get(name, pa.nulls(len(raws)))
         has_schema = columns[record_columns.SCHEMA_ID[part]].is_valid()
         is_text = pc.and_(pc.and_not(array.is_valid(), has_schema), array.type == pa.string())
@@ -230,7 +256,10 @@ class ParquetInput:
         if part == "value" and (fields or name not in columns):
             name = ""
             array = pa.StructArray.from_arrays(fields.values(), fields) if fields else pa.repeat(_NO_FIELDS, len(raws))
+        self._contents[part].check_type_names(columns[record_columns.TYPE_NAME[part]].filter(is_typed))
         rests = columns[record_columns.REST[part]].filter(is_typed)
+        if rests.null_count < len(rests):
+            self._notice_once(f"What the column {record_columns.REST[part]} has is written in place of other columns.")
         _fill(contents, is_typed, self._contents[part].of_typed(array.filter(is_typed), name, rests))
         _remove_schema_header(part, headers, is_typed.to_pylist())
         return contents

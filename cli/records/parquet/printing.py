@@ -29,7 +29,7 @@ class ParquetPrinter(Printer):
         if others:
             raise Failure(
                 f"one file can't hold offset {others.offsets[0]} of {records.topic}-{records.partition} "
-                f"too: {self._records.conflict}. The output is not complete. Use --to FOLDER, which writes several files"
+                f"too: {self._records.conflict}. The output is not complete. --to FOLDER writes several files"
             )
         check_reader()
 
@@ -42,6 +42,6 @@ class ParquetPrinter(Printer):
                 yield
             finally:
                 with self._interruption.deferred():
-                    self._records.write(sys.stdout.buffer)
+                    self._records.write(sys.stdout.buffer, may_be_large=True)
                     sys.stdout.buffer.flush()
                     self._tables.report()

@@ -16,8 +16,10 @@ only those fields that their columns do not hold exactly, or that have no column
 RAW: Final = {"key": "_raw_key", "value": "_raw_value"}
 """The stored bytes of a key or value that is neither decoded nor text."""
 SCHEMA_ID: Final = {"key": "_key_schema_id", "value": "_value_schema_id"}
+TYPE_NAME: Final = {"key": "_key_type", "value": "_value_type"}
+"""The full name of the Avro record or the Protobuf message. A topic may have several, even with the same fields."""
 NAMES: Final = frozenset((TOPIC, PARTITION, OFFSET, TIMESTAMP, HEADERS, TOMBSTONE)).union(
-    CONTENT.values(), REST.values(), RAW.values(), SCHEMA_ID.values()
+    CONTENT.values(), REST.values(), RAW.values(), SCHEMA_ID.values(), TYPE_NAME.values()
 )
 _FIELD_PREFIX: Final = "value."
 

@@ -23,6 +23,7 @@ from cli.records.parquet.columns import TypeConflictError, columns_count
 from cli.records.parquet.contents import ContentColumns
 from cli.records.parquet.decoding import Decoders
 from cli.records.parquet.spool import Chunk, Spool
+from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count
 
@@ -37,6 +38,8 @@ ROW_GROUP_BYTES: Final = 32 << 20
 CHUNK_RECORDS_MAX: Final = 10_000
 CHUNK_CELLS_MAX: Final = 500_000
 """Limits the records of a chunk if the table is wide, because a null of one byte takes far more as a cell."""
+FOOTER_ENTRIES_MAX: Final = 80_000
+"""The footer has an entry for each column of each row group, which takes about 1 KB of memory until the file ends."""
 _PARTS: Final = ("key", "value")
 
 
@@ -122,13 +125,18 @@ class ParquetTable:
             columns.include(decoder)
         return True
 
-    def write(self, file: BinaryIO) -> None:
-        """Decode the records, and write a complete file. After an error it lacks its footer, so nobody reads it."""
+    def write(self, file: BinaryIO, *, may_be_large: bool = False) -> None:
+        """Decode the records, and write a complete file. After an error it lacks its footer, so nobody reads it.
+
+        With `may_be_large`, raise Failure if the footer outgrows its share of the memory.
+        """
         sink = _Sink(file)
         schema = self._batch(Chunk([], [], [], [], [], [], [])).schema
         with pq.ParquetWriter(sink, schema, compression="zstd", write_page_checksum=True) as writer:
             try:
-                for row_group in self._row_groups():
+                for number, row_group in enumerate(self._row_groups(), 1):
+                    if may_be_large and number * columns_count(pa.struct(schema)) > FOOTER_ENTRIES_MAX:
+                        raise Failure("the records are too many for one file with their columns: use --to FOLDER")  # noqa: TRY301 - the sink must be abandoned
                     writer.write_table(pa.Table.from_batches(row_group))
                     row_group.clear()
             except BaseException:

@@ -14,6 +14,7 @@ from kraft_log.testing import cluster
 from tests.cli.conftest import Ended
 from tests.schemas.examples import text_of
 
+LABELS = ("topic_name", "key_schema", "value_schema")
 NUMBERS = itertools.count()
 
 
@@ -62,9 +63,9 @@ class Site:
         return self.kraft("produce", topic, "--input", "parquet", *options, stdin=stdin, code=code)
 
     def records(self, topic, *options):
-        """Return the records as the documents of `--format ndjson`, without the topic's name."""
+        """Return the records as the documents of `--format ndjson`, without what is not stored."""
         printed = self.kraft("consume", topic, "--from-beginning", "--format", "ndjson", *options).out
-        documents = [json.loads(line) | {"topic_name": None} for line in printed.splitlines()]
+        documents = [json.loads(line) | dict.fromkeys(LABELS) for line in printed.splitlines()]
         return sorted(documents, key=lambda document: (document["partition_id"], document["offset"]))
 
     def values(self, topic):

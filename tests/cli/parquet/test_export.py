@@ -1,7 +1,6 @@
 """`kraft consume --format parquet` against a real node."""
 
 import datetime as dt
-import sys
 import uuid
 from decimal import Decimal
 
@@ -9,6 +8,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from cli.records.parquet import decoding, extra, tables
 from cli.records.parquet.decoding import Decoder
 from cli.terminal.failure import Failure
 from tests.cli.parquet.harness.stored_records import framed, write
@@ -42,6 +42,7 @@ def test_avro_fields_and_the_records_own_fields_are_typed_columns(site):
             "_raw_value": None,
             "_value_rest": None,
             "_value_schema_id": schema_id,
+            "_value_type": "Order",
             "_key": "k",
             "_raw_key": None,
             "_topic": topic,
@@ -173,11 +174,72 @@ def test_protobuf_payload_is_read_as_the_message_that_it_names(site):
     schema = proto("message A { int32 id = 1; } message B { message C { string name = 1; } }")
     prefix = b"\0" + site.register(f"{topic}-value", schema, "PROTOBUF").to_bytes(4)
     write(site, topic, prefix + b"\0\x08\x07", prefix + b"\x04\x02\x00\x0a\x01x", prefix + b"\x02\x08")
-    assert site.table(topic).select(["id", "name", "_raw_value"]).to_pydict() == {
+    assert site.table(topic).select(["id", "name", "_raw_value", "_value_type"]).to_pydict() == {
+        "_value_type": ["shop.A", "shop.B.C", None],
         "id": [7, None, None],
         "name": [None, "x", None],
         "_raw_value": [None, None, prefix + b"\x02\x08"],
     }
+
+
+@pytest.mark.parametrize("kind", ["JSON", "PROTOBUF"])
+def test_ordinary_values_are_in_their_columns_and_have_no_rest(site, kind):
+    moment = dt.datetime(2026, 1, 31, 12, 30, 0, 250_000, dt.UTC)
+    cases = {
+        "at": (
+            {"type": "string", "format": "date-time"},
+            "google.protobuf.Timestamp",
+            "2026-01-31T12:30:00.250Z",
+            moment,
+        ),
+        "count": ({"type": "integer"}, "sint64", -(2**63), -(2**63)),
+        "price": ({"type": "number"}, "double", 0.1, 0.1),
+        "paid": ({"type": "boolean"}, "bool", True, True),
+        "tags": ({"type": "array", "items": {"type": "string"}}, "repeated string", ["a"], ["a"]),
+        "sizes": (
+            {"type": "object", "additionalProperties": {"type": "integer"}},
+            "map<string, int32>",
+            {"a": 1},
+            [("a", 1)],
+        ),
+        "line": (closed(id={"type": "integer"}), "Line", {"id": 7}, {"id": 7}),
+        "day": ({"type": "string", "format": "date"}, None, "2026-01-31", moment.date()),
+        "id": ({"type": "string", "format": "uuid"}, None, str(uuid.UUID(int=10)), uuid.UUID(int=10)),
+        "wait": (None, "google.protobuf.Duration", "-1.5s", dt.timedelta(seconds=-1.5)),
+        "content": (None, "bytes", "/w==", b"\xff"),
+    }
+    types = {name: case[kind == "PROTOBUF"] for name, case in cases.items() if case[kind == "PROTOBUF"]}
+    fields = " ".join(f"{own} {name} = {number};" for number, (name, own) in enumerate(types.items(), 1))
+    imports = "google/protobuf/timestamp.proto", "google/protobuf/duration.proto"
+    messages = proto(f"message O {{ {fields} }} message Line {{ int32 id = 1; }}", *imports)
+    topic = site.topic()
+    site.register(f"{topic}-value", closed(**types) if kind == "JSON" else messages, kind)
+    site.write_json(topic, [{name: cases[name][2] for name in types}])
+    expected = {name: cases[name][3] for name in types} | {"_value_rest": None}
+    assert site.table(topic).select(list(expected)).to_pylist() == [expected]
+
+
+def test_payload_that_announces_a_huge_text_keeps_its_bytes(site):
+    topic = site.topic()
+    schema_id = site.register(f"{topic}-value", record(("a", "string"), ("b", "double")))
+    content = b"\0" + schema_id.to_bytes(4) + b"\xfe" + b"\xff" * 8 + b"\x01"
+    write(site, topic, content)
+    assert site.table(topic)["_raw_value"].to_pylist() == [content]
+
+
+def test_binary_keys_that_look_like_schema_ids_do_not_stop_the_decoding_of_values(site, monkeypatch):
+    monkeypatch.setattr(decoding, "UNKNOWN_SCHEMAS_MAX", 2)
+    topic = site.topic()
+    value = framed(site.register(f"{topic}-value", ORDER), ORDER, {"id": 1, "item": "tea"})
+    write(site, topic, *({"key": b"\0\x7f\0\0%c" % number, "value": value} for number in range(3)))
+    assert site.table(topic)["item"].to_pylist() == ["tea"] * 3
+
+
+def test_file_whose_footer_would_outgrow_the_memory_is_refused(site, monkeypatch):
+    monkeypatch.setattr(tables, "FOOTER_ENTRIES_MAX", 5)
+    topic = site.topic()
+    write(site, topic, "tea")
+    assert "use --to FOLDER" in site.kraft("consume", topic, "--from-beginning", "--format", "parquet", code=1).err
 
 
 def test_schemas_of_keys_and_in_headers_are_used(site):
@@ -210,6 +272,6 @@ def test_options_that_do_not_go_with_parquet_are_refused(site, options, message)
     assert message in site.kraft("consume", "t", "--format", "parquet", *options, code=2).err
 
 
-def test_missing_library_is_named(site, monkeypatch):
-    monkeypatch.setitem(sys.modules, "pyarrow", None)
-    assert "pip install pyarrow" in site.kraft("consume", "t", "--format", "parquet", code=1).err
+def test_old_library_is_named(site, monkeypatch):
+    monkeypatch.setattr(extra, "version", lambda _: "17.0.0")
+    assert "pip install 'pyarrow>=22'" in site.kraft("consume", "t", "--format", "parquet", code=1).err

@@ -21,6 +21,7 @@ from tests.schemas.examples import ORDER, ORDER_WITH_NOTE, proto, record
 pytestmark = pytest.mark.long
 MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 10, "scale": 2}
 MILLIS = {"type": "long", "logicalType": "timestamp-millis"}
+TWICE = pa.array([[("a", 1)], [("a", 1), ("a", 2)]], pa.map_(pa.string(), pa.int8()))
 NOON = dt.datetime(2026, 1, 31, 12, tzinfo=dt.UTC)
 
 
@@ -38,12 +39,13 @@ def test_row_without_a_schema_becomes_json_with_all_its_digits(site):
         "sizes": pa.array([[(1, [b"a", None])]], pa.map_(pa.int8(), pa.large_list(pa.large_binary()))),
         "pair": pa.array([[1, 2]], pa.list_(pa.int16(), 2)),
         "note": [None],
+        "lines": pa.array([[{"a": None}] * 2], pa.large_list(pa.struct([("a", pa.null())]))),
     }
     site.load(topic, columns, "--key-field", "id")
     assert site.kraft("consume", topic, "--from-beginning", "-f", "%k %v").out.decode() == (
         '18446744073709551615 {"id":18446744073709551615,"total":12345678901234567890.10,"weight":0.1,'
         '"at":"1970-01-01T00:00:00.000000001Z","day":"2026-01-31","uuid":"00000000-0000-0000-0000-000000000001",'
-        '"city":"Köln","sizes":{"1":["YQ==",null]},"pair":[1,2],"note":null}'
+        '"city":"Köln","sizes":{"1":["YQ==",null]},"pair":[1,2],"note":null,"lines":[{"a":null},{"a":null}]}'
     )
 
 
@@ -84,9 +86,10 @@ def test_null_gives_a_field_its_default_and_whole_floats_are_integers(site):
         ({"type": "enum", "name": "E", "symbols": ["A"]}, ["A", "B"]),
         ({"type": "fixed", "name": "F", "size": 1}, [b"a", b"ab"]),
         ({"type": "array", "items": "int"}, [[1], [None]]),
+        ({"type": "map", "values": "int"}, TWICE),
         (None, [1.0, math.nan]),
         (None, pa.array(["1", '1,"b":2'], pa.json_())),
-        (None, pa.array([[("a", 1)], [("a", 1), ("a", 2)]], pa.map_(pa.string(), pa.int8()))),
+        (None, TWICE),
     ],
 )
 def test_value_that_would_change_is_refused_after_the_rows_before_it(site, kind, cells):
@@ -156,6 +159,38 @@ def test_export_without_a_schema_imports_as_the_same_records(site):
     write(site, topic, '{"a": 1.50}', "", b"\xff", {"key": "", "value": None}, {"key": b"\xfe", "value": "\0"})
     assert "JSON" not in site.load(copy, site.export(topic).out).err
     assert site.records(copy) == site.records(topic)
+
+
+def test_message_that_is_not_the_schemas_first_is_refused(site):
+    topic = site.topic()
+    schema = proto("message Created { int32 id = 1; } message Deleted { int32 id = 1; }")
+    prefix = b"\0" + site.register(f"{topic}-value", schema, "PROTOBUF").to_bytes(4)
+    write(site, topic, prefix + b"\x02\x02\x08\x07")
+    ended = site.load(site.topic(), site.export(topic).out, "--schema", f"{topic}-value", code=1)
+    assert "row 1: the value is a shop.Deleted" in ended.err
+
+
+@pytest.mark.parametrize("is_in_header", [False, True])
+def test_raw_value_that_would_get_a_meaning_here_is_refused(site, is_in_header):
+    """C5"""
+    topic = site.topic()
+    content = framed(site.register(f"{topic}-value", ORDER), ORDER, {"id": 1, "item": "tea"})
+    columns = {"_tombstone": [False], "_raw_value": [content]}
+    if is_in_header:
+        columns |= {"_raw_value": [content[5:]], "_headers": [[{"name": "__value_schema_id", "value": content[:5]}]]}
+    assert "may mean another schema here" in site.load(topic, columns, code=1).err
+    site.load(topic, columns, "--schema-ids", "keep")
+    assert site.values(topic) == [{"id": 1, "item": "tea"}]
+
+
+@pytest.mark.parametrize("options", [("--key-field", "item"), ()])
+def test_keys_that_change_do_not_keep_their_old_partitions(site, options):
+    topic, copy = site.topic(4), site.topic(4)
+    key = framed(site.register(f"{topic}-key", "string"), "string", "k")
+    value = framed(site.register(f"{topic}-value", ORDER), ORDER, {"id": 1, "item": "tea"})
+    write(site, topic, *({"key": key, "value": value, "partition_id": partition} for partition in range(4)))
+    site.load(copy, site.export(topic).out, *options)
+    assert len({one["partition_id"] for one in site.records(copy)}) == 1
 
 
 def test_export_that_duckdb_has_filtered_imports_with_another_schema(site):

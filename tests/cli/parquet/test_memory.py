@@ -28,7 +28,7 @@ def peak_mib(site, *arguments, stdin=os.devnull, stdout=os.devnull):
     return int(ended.stderr.split()[-1]) / 1024
 
 
-@pytest.mark.parametrize(("partitions", "count", "size_bytes"), [(2, 400, 900_000), (300, 120_000, 3_000)])
+@pytest.mark.parametrize(("partitions", "count", "size_bytes"), [(2, 400, 900_000), (300, 40_000, 9_000)])
 def test_memory_does_not_grow_with_the_topic(site, partitions, count, size_bytes):
     topic = site.topic(partitions)
     site.register(f"{topic}-value", record(("id", "long"), ("content", "bytes")))

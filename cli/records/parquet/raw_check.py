@@ -1,0 +1,32 @@
+"""Keeps bytes that an export has not decoded from getting a meaning in the cluster that imports them (C5)."""
+
+from http import HTTPStatus
+
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.records.outputs.record_format import Headers
+from cli.records.parquet.decoding import Decoders
+from cli.records.parquet.json_rows import UnfitValueError
+from schemas.framing import frame_of
+
+
+class RawCheck:
+    def __init__(self, client: HttpClient, topic: str) -> None:
+        self._decoders = Decoders(client)
+        self._topic = topic
+
+    def check(self, part: str, raw: bytes, headers: Headers) -> None:
+        """Raise UnfitValueError if the key or value names a schema id with which readers here would decode it."""
+        frame = frame_of(raw, headers, is_key=part == "key")
+        if frame is None or not isinstance(frame.schema, int):  # a GUID means the same schema everywhere
+            return
+        decoder = self._decoders.find(self._topic, part, frame)
+        try:
+            if isinstance(decoder, str) or decoder.decode([frame.payload], 0).errors:
+                return
+        except RequestFailure as failure:
+            if failure.status != HTTPStatus.FORBIDDEN:  # a writer needs no permission to read
+                raise
+        raise UnfitValueError(
+            f"the export has not decoded the {part}, whose schema id {frame.schema} may mean another schema here. "
+            "--schema-ids keep writes its bytes unchanged"
+        )
