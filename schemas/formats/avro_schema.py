@@ -4,6 +4,8 @@ import json
 from functools import cached_property
 from typing import Any, Self
 
+import msgspec
+
 from schemas.errors import RegistryError, invalid_schema
 from schemas.formats.avro_dialect import in_order_of_use, without_comments
 from schemas.formats.avro_normal_form import normal_form
@@ -14,7 +16,6 @@ from schemas.formats.avro_values import JsonConverter, to_json
 from schemas.formats.parsed import (
     ParsedSchema,
     canonical_json,
-    compact_json,
     parse_json,
     parse_value,
     quote,
@@ -74,7 +75,7 @@ class AvroSchema(ParsedSchema):
         return bytes(value) if self._type.kind == "bytes" else self._payloads.write(value)
 
     def decode(self, payload: bytes, *, is_v2: bool) -> bytes:
-        return compact_json(self._read(payload, is_v2=is_v2))
+        return msgspec.json.encode(self._read(payload, is_v2=is_v2))
 
     def validate(self, payload: bytes) -> None:
         self._read(payload, is_v2=True)

@@ -74,7 +74,9 @@ class RecordDecoder:
         payloads: dict[SchemaKey, dict[_Position, bytes]] = {}
         for index, (_, _, key, value, headers) in enumerate(records):
             for content, is_key in ((key, True), (value, False)):
-                if content is not None and (frame := frame_of(content, headers, is_key=is_key)) is not None:
+                if content is None or not (headers or content[:1] == b"\0"):
+                    continue  # this spares a plain key the call below
+                if (frame := frame_of(content, headers, is_key=is_key)) is not None:
                     payloads.setdefault(frame.schema, {})[index, is_key] = frame.payload
         try:
             results = await self._convert(topic, records, payloads)
