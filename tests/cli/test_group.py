@@ -380,7 +380,9 @@ def test_describe_says_that_a_group_has_members_but_no_offsets(cluster, protocol
         )
         assert here(cluster, "group", "describe", name) == (0, "", notice)
         assert rows(cluster, "describe", name) == []
-        assert here(cluster, "group", "describe", name, "--members")[2] == ""
+        wait_until(
+            lambda: has_joined() and here(cluster, "group", "describe", name, "--members")[2] == "", "it is stable"
+        )
 
 
 def test_describe_says_that_a_queue_has_no_partitions(cluster):

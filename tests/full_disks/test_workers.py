@@ -47,8 +47,9 @@ def family(client, runs, options, **task_options):
 @pytest.mark.parametrize("kind", SEND_OPTIONS)
 async def test_l12_a_refused_send_waits_inside_its_job_and_fails_outside(disks, caplog, kind):
     runs = []
-    with Client(disks.servers, timeout_s=60) as client, Client(disks.servers, timeout_s=0.5) as outside:
+    with Client(disks.servers, timeout_s=60) as client, Client(disks.servers, timeout_s=1.5) as outside:
         queue, step = family(client, runs, SEND_OPTIONS[kind])
+        await disks.schedule(name="jobs", delay_s=3600)  # the first schedule takes longer than `outside` waits
         await step.aenqueue("parent")
         await disks.leave_free(60)
         with pytest.raises(Unavailable, match=r"log\.dir\.reserved\.bytes"):

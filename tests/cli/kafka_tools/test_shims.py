@@ -84,8 +84,8 @@ def test_options_of_the_console_consumer_are_translated(options, meant):
     ("options", "meant"),
     [
         ("--list", "-q group list --type=classic --type=consumer"),
-        ("--describe --group g", "group describe -- g"),
-        ("--describe --all-groups --members --verbose", "group describe --members --format wide --"),
+        ("--describe --group g", "group describe --as-kafka -- g"),
+        ("--describe --all-groups --members --verbose", "group describe --as-kafka --members --format wide --"),
         ("--delete --group g --group h", "group delete -- g h"),
         ("--reset-offsets --group g --all-topics --to-earliest --execute", "group seek --to=start --as-kafka -- g"),
         ("--reset-offsets --group g --all-topics --to-offset 7 --execute", "group seek --to=7 --as-kafka -- g"),

@@ -184,6 +184,7 @@ def test_the_modules_that_use_a_disk_make_no_call_that_the_library_does_not_see(
     changes_nothing = {"listdir", "major", "minor", "posix_fadvise", "pread", "preadv", "stat", "statvfs", "strerror"}
     changes_nothing.add("path")  # all of os.path only reads
     changes_nothing.add("utime")  # but a file's age: lost with the power, the file is younger, and is kept for longer
+    changes_nothing |= {"fstat", "truncate"}  # the latter only frees what XFS has preallocated behind a file's end
     for module in ("logstore/storage.py", "kraft/files/disk.py"):
         text = (Path(__file__).resolve().parents[3] / module).read_text(encoding="utf-8")
         assert set(re.findall(r"\bos\.([a-z_]+)", text)) <= seen | changes_nothing, module
