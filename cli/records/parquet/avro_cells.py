@@ -14,6 +14,8 @@ from cli.records.parquet.time_texts import DAY_S, DIGITS
 
 UNREAD: Final = object()
 """Stands for the cell of a payload that was not read."""
+_LONG_OR_NEGATIVE: Final = 0x81
+"""A number whose first byte has neither of these bits is half that byte. Most lengths and indexes need no call."""
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 Reader = Callable[[bytes, int], tuple[Any, int]]
@@ -135,6 +137,10 @@ def _struct_reader(form: str) -> Reader:
 
 def _read_bytes(data: bytes, at: int) -> tuple[bytes, int]:
     """Read bytes with a length. If the payload ends early, the position is past its end, which `read_cells` notices."""
+    mark = data[at]
+    if not mark & _LONG_OR_NEGATIVE:
+        end = at + 1 + (mark >> 1)
+        return data[at + 1 : end], end
     size, at = _read_long(data, at)
     if size < 0:
         raise ValueError
@@ -143,7 +149,7 @@ def _read_bytes(data: bytes, at: int) -> tuple[bytes, int]:
 
 def _read_text(data: bytes, at: int) -> tuple[str, int]:
     mark = data[at]
-    if mark & 0x81:  # the length is negative, or has several bytes
+    if mark & _LONG_OR_NEGATIVE:
         content, end = _read_bytes(data, at)
         return content.decode(), end
     end = at + 1 + (mark >> 1)
@@ -177,6 +183,9 @@ def _decimal_reader(column: Column) -> Reader:
 
 def _enum_reader(symbols: tuple[str, ...]) -> Reader:
     def read(data: bytes, at: int) -> tuple[str, int]:
+        mark = data[at]
+        if not mark & _LONG_OR_NEGATIVE:
+            return symbols[mark >> 1], at + 1
         index, at = _read_long(data, at)
         if index < 0:
             raise ValueError
@@ -206,15 +215,16 @@ def _collection_reader(column: Column) -> Reader:
 
     def read(data: bytes, at: int) -> tuple[Any, int]:
         items: list[Any] = []
-        count, at = _read_long(data, at)
-        while count:
+        while data[at]:
+            count, at = _read_long(data, at)
+            if not count:  # a zero with several bytes
+                raise ValueError
             if count < 0:  # the size of the block follows
                 _, at = _read_long(data, at)
             for _ in range(abs(count)):
                 item, at = read_item(data, at)
                 items.append(item)
-            count, at = _read_long(data, at)
-        return dict(items) if is_map else items, at
+        return dict(items) if is_map else items, at + 1
 
     return read
 

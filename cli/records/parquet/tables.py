@@ -38,6 +38,8 @@ ROW_GROUP_BYTES: Final = 32 << 20
 CHUNK_RECORDS_MAX: Final = 10_000
 CHUNK_CELLS_MAX: Final = 500_000
 """Limits the records of a chunk if the table is wide, because a null of one byte takes far more as a cell."""
+DICTIONARY_BYTES_MAX: Final = 64 << 10
+"""A column with more different values gets no dictionary. For ids and times, a larger one costs both time and space."""
 FOOTER_ENTRIES_MAX: Final = 80_000
 """The footer has an entry for each column of each row group, which takes about 1 KB of memory until the file ends."""
 _PARTS: Final = ("key", "value")
@@ -132,7 +134,9 @@ class ParquetTable:
         """
         sink = _Sink(file)
         schema = self._batch(Chunk([], [], [], [], [], [], [])).schema
-        with pq.ParquetWriter(sink, schema, compression="zstd", write_page_checksum=True) as writer:
+        with pq.ParquetWriter(
+            sink, schema, compression="zstd", write_page_checksum=True, dictionary_pagesize_limit=DICTIONARY_BYTES_MAX
+        ) as writer:
             try:
                 for number, row_group in enumerate(self._row_groups(), 1):
                     if may_be_large and number * columns_count(pa.struct(schema)) > FOOTER_ENTRIES_MAX:
