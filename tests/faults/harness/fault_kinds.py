@@ -522,26 +522,27 @@ def lost_node(strike: Strike) -> Iterator[None]:
         for folder in ("data", "metadata"):
             shutil.rmtree(victim.directory / folder)
             (victim.directory / folder).mkdir()  # a new disk; power failures see no sync of the node's own folder
-        _set_lost_after(asked, 1000)
+        _set_in_cluster(asked, "auto.replica.moves.max.disk.percent", 100)  # the machine's own disk may be crowded
+        _set_in_cluster(asked, "broker.lost.after.ms", 1000)
         yield
         _wait_for_voters(strike, sorted({*cluster.nodes, newcomer} - {victim.node_id}))
         path = f"/v3/clusters/-/brokers/{victim.node_id}"
         wait_until(lambda: not asked.ask(path)["replicas_count"], "the lost replicas are restored", timeout_s=120)
-        _set_lost_after(asked, 900_000)
+        _set_in_cluster(asked, "broker.lost.after.ms", 900_000)
         victim.start(WITH_LEAVE)  # a new machine with the old id, to which the new broker is drained
         strike.field.network.know(strike.field.nodes)
         victim.wait_ready()
     _wait_for_voters(strike, sorted(cluster.nodes))
 
 
-def _set_lost_after(node: Node, milliseconds: int) -> None:
+def _set_in_cluster(node: Node, name: str, value: int) -> None:
     def is_set() -> bool:
         with contextlib.suppress(NotSentError, DoubtfulError), node.client(timeout_s=30) as client:
-            path = "/v3/clusters/-/broker-configs/broker.lost.after.ms"
-            return client.request("PUT", path, b'{"value": "%d"}' % milliseconds).status == 204
+            path = f"/v3/clusters/-/broker-configs/{name}"
+            return client.request("PUT", path, b'{"value": "%d"}' % value).status == 204
         return False
 
-    wait_until(is_set, "broker.lost.after.ms is changed")
+    wait_until(is_set, f"{name} is changed")
 
 
 def _wait_for_voters(strike: Strike, voter_ids: list[int]) -> None:

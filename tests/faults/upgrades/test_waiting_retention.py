@@ -21,11 +21,11 @@ def test_an_upgrade_and_a_rollback_keep_all_records_and_the_upgrade_names_idle_q
     with monkeypatch.context() as of_older:
         of_older.setenv("PYTHONPATH", older.path)
         cluster = form(3, "log.retention.check.interval.ms=200")
+        for topic in TOPICS:
+            limit = ("-c", "retention.ms=30d") if topic == "limited" else ()
+            cluster.kraft("topic", "create", topic, "-p", "1", "-r", "3", *limit)
+        cluster.kraft("group", "seek", "forgotten", "--queue", "--to", "start", "-t", "jobs,limited")
     nodes = list(cluster.nodes.values())
-    for topic in TOPICS:
-        limit = ("-c", "retention.ms=30d") if topic == "limited" else ()
-        cluster.kraft("topic", "create", topic, "-p", "1", "-r", "3", *limit)
-    cluster.kraft("group", "seek", "forgotten", "--queue", "--to", "start", "-t", "jobs,limited")
 
     def starts() -> list[int]:
         paths = (f"/topics/{topic}/partitions/0/records?offset=latest" for topic in TOPICS)
