@@ -33,7 +33,7 @@ from cli.records.producing.resumption import ResumePoint
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.links.sizes import RUN_TARGET_S, batch_slices
 from kraft_log.core.links.uploads_ahead import pays_to_upload_ahead
-from kraft_log.core.producing.bundles import NEAR_AT_ONCE, Bundles, Part, fill_bundles
+from kraft_log.core.producing.bundles import NEAR_AT_ONCE, Bundles, Part, bundle_bytes, fill_bundles
 from kraft_log.core.producing.write_plan import RUN_BYTES, Layout, PartitionChoice, RunSize, gathering_s, layout_of
 from kraft_log.core.producing.write_rules import Identities, Sequencer, Stamp, is_about_records, send_batches
 from kraft_log.core.protocol.foreign_answers import unconfirmed_write
@@ -321,7 +321,8 @@ class Producer:
         """Make the first attempt for the batches that can share a request. Return the parts that are not written."""
         if self._identities is None or len(parts) == 1:
             return list(parts.items())
-        groups = list(fill_bundles(parts.items(), lambda part: _measure(part[1])))
+        bytes_max = bundle_bytes(is_far=self._client.is_far)
+        groups = list(fill_bundles(parts.items(), lambda part: _measure(part[1]), bytes_max))
         bundles = [group for group in groups if len(group) > 1]
         written = set[int]().union(*self._concurrent_bundles.map(self._send_bundle, bundles))
         return [(partition, lines) for partition, lines in parts.items() if partition not in written]

@@ -38,6 +38,8 @@ PART_OVERHEAD_BYTES: Final = 120
 """The most that a part adds to its body: the names of the fields, the partition and the producer's numbers."""
 NEAR_AT_ONCE: Final = 2
 """More full requests at a time would not make a near node faster, but would make its other clients wait longer."""
+FAR_BUNDLE_BYTES: Final = 64_000
+"""The size of a bundle to a far node. Each connection begins slowly, so many small requests fill a link sooner."""
 REFUSED_S: Final = 60.0
 """For how long batches go alone after a node or a proxy has refused a bundle."""
 
@@ -74,7 +76,12 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.json.Decoder(_Response).decode
 
 
-def fill_bundles(items: Iterable[T], measure: Callable[[T], tuple[int, int]]) -> Iterator[list[T]]:
+def bundle_bytes(*, is_far: bool) -> int:
+    """Return the size up to which batches share a request."""
+    return FAR_BUNDLE_BYTES if is_far else BATCH_BYTES_MAX
+
+
+def fill_bundles(items: Iterable[T], measure: Callable[[T], tuple[int, int]], bytes_max: int) -> Iterator[list[T]]:
     """Divide batches among bundles, in their order. `measure` returns a batch's bytes and its number of records.
 
     A batch that is too large for a bundle is alone in its list.
@@ -86,7 +93,7 @@ def fill_bundles(items: Iterable[T], measure: Callable[[T], tuple[int, int]]) ->
         size_bytes, count = measure(item)
         total_bytes += size_bytes + PART_OVERHEAD_BYTES
         total_count += count
-        if some and (total_bytes > BATCH_BYTES_MAX or total_count > BUNDLE_RECORDS_MAX or len(some) == PARTS_MAX):
+        if some and (total_bytes > bytes_max or total_count > BUNDLE_RECORDS_MAX or len(some) == PARTS_MAX):
             yield some
             some = []
             total_bytes = size_bytes + PART_OVERHEAD_BYTES
@@ -123,7 +130,7 @@ class Bundles:
         `options` has the caller's `_is_given_up`. `run_scale` and `is_turn` are those of `Sequencer.write`.
         """
         # The caller has only estimated the sizes, and records with many headers can need a second request.
-        for some in fill_bundles(parts, lambda part: (len(part.body), 0)):
+        for some in fill_bundles(parts, lambda part: (len(part.body), 0), BATCH_BYTES_MAX):
             if self.is_usable and len(some[0].body) + PART_OVERHEAD_BYTES <= BATCH_BYTES_MAX:
                 await self._attempt(some, deadline_s, options, run_scale=run_scale, is_turn=is_turn)
 

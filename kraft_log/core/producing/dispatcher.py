@@ -25,8 +25,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from kraft_log._clock import monotonic
-from kraft_log.core.links.sizes import BATCH_BYTES_MAX
-from kraft_log.core.producing.bundles import NEAR_AT_ONCE, PARTS_MAX, fill_bundles
+from kraft_log.core.producing.bundles import NEAR_AT_ONCE, PARTS_MAX, bundle_bytes, fill_bundles
 from kraft_log.core.producing.partition_writer import STALLED_S, PartitionWriter, send_bundle
 from kraft_log.errors import Unavailable
 
@@ -204,7 +203,8 @@ class Dispatcher:
     def _next_writers(self, queue: _Queue, now_s: float, *, may_share: bool = False) -> list[PartitionWriter]:
         ready = self._ready_writers(queue, now_s)
         if may_share and len(queue) > 1 and next(iter(queue)).bundles.is_usable:
-            writers = next(fill_bundles(ready, PartitionWriter.measure_taken), [])
+            bytes_max = bundle_bytes(is_far=self._session.is_far)
+            writers = next(fill_bundles(ready, PartitionWriter.measure_taken, bytes_max), [])
         else:
             writers = list(islice(ready, 1))
         for writer in writers:
@@ -221,7 +221,8 @@ class Dispatcher:
         if not begun_s or not lane or not next(iter(lane)).bundles.is_usable:
             return -math.inf
         sizes = accumulate(writer.held_bytes for writer in lane)
-        if len(lane) < PARTS_MAX and not any(size >= BATCH_BYTES_MAX // 2 for size in sizes):
+        enough_bytes = bundle_bytes(is_far=self._session.is_far) // 2
+        if len(lane) < PARTS_MAX and not any(size >= enough_bytes for size in sizes):
             return begun_s[-1] + HOLD_S
         at_once = PATIENT_MAX if self._session.is_far else NEAR_AT_ONCE
         return begun_s[-at_once] + FULL_HOLD_S if len(begun_s) >= at_once else -math.inf

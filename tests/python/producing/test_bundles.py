@@ -57,6 +57,14 @@ def test_a_run_for_several_partitions_is_one_request(kraft, wide, tap):
     assert stored(kraft, wide) == list(range(40))
 
 
+def test_a_run_to_a_far_cluster_is_spread_over_small_bundles(kraft, wide, tap, monkeypatch):
+    monkeypatch.setattr("kraft_log.core.requests.requester.FAR_S", 0)
+    monkeypatch.setattr("kraft_log.core.producing.write_plan.GATHERING_S", 60)
+    kraft.send_many(wide, spread(range(PARTITIONS), padding=30_000))
+    assert [len(write.batches) for write in tap.writes] == [2, 2]
+    assert stored(kraft, wide) == list(range(PARTITIONS))
+
+
 async def test_concurrent_sends_share_requests_and_a_bad_record_fails_only_its_send(kraft_cluster, wide, tap):
     values = [b"%d" % number for number in range(12)]
     async with AsyncClient(kraft_cluster.http_servers) as kraft:
@@ -310,6 +318,7 @@ def test_an_exit_in_a_background_task_reaches_the_loop_and_every_send_ends(kraft
                 (acknowledged if isinstance(outcome, Receipt) else possible).add(number)
 
     with contextlib.closing(asyncio.new_event_loop()) as loop:
+        loop.set_exception_handler(lambda *_: None)  # asyncio would report each exit again, during a later test
         for calls_count in itertools.count():
             loop.run_until_complete(send_wave(6 * calls_count))
             assert 6 * calls_count in acknowledged
