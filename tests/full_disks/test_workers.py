@@ -208,7 +208,7 @@ async def waiting():
 """
 
 
-@pytest.mark.ci
+@pytest.mark.regression
 @pytest.mark.parametrize("task", ["blocking", "waiting"])
 async def test_l12_kraft_work_starts_and_a_job_that_waits_until_its_time_limit_uses_no_delivery(disks, tmp_path, task):
     (tmp_path / "app.py").write_text(APP)

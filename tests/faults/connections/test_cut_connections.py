@@ -29,7 +29,7 @@ from wire.messages import ApiKey
 from wire.messages.find_coordinator import FindCoordinatorRequest
 from wire.messages.metadata import MetadataRequest
 
-pytestmark = [pytest.mark.ci, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.timeout(400)
 
 SETTINGS = ("offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1")
 """So that one node is the coordinator of everything."""
@@ -257,7 +257,13 @@ def cut_until(scene: Scene, is_over) -> None:
         wait_until(cut_some, "the node has started or stopped", timeout_s=120)
 
 
-@pytest.mark.parametrize("is_secure", [False, True], ids=["plain", "secure"])
+@pytest.mark.parametrize(
+    "is_secure",
+    [
+        pytest.param(False, id="plain", marks=pytest.mark.ci),
+        pytest.param(True, id="secure", marks=pytest.mark.regression),
+    ],
+)
 def test_l11_no_cut_connection_stops_a_node_or_stays_open(form, is_secure, monkeypatch):
     cluster = form(2, *SETTINGS, secure=is_secure)
     if is_secure:

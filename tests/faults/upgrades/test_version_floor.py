@@ -64,7 +64,7 @@ def older_nodes_reason(node: Node) -> str:
     return next((condition["message"] for condition in conditions if condition["name"] == "older_nodes"), "")
 
 
-@pytest.mark.ci
+@pytest.mark.regression
 def test_the_step_that_health_gives_opens_a_cluster_whose_third_node_is_gone(stopped: FormOld):
     cluster = stopped(RELEASE_OF_VERSION_12, 3)
     one, two, three = cluster.nodes.values()

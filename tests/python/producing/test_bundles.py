@@ -464,7 +464,7 @@ def test_a_run_that_has_grown_with_its_partitions_survives_a_link_that_slows_dow
     assert stored(connect(kraft_cluster.http_servers), topic) == list(range(190))
 
 
-@pytest.mark.ci
+@pytest.mark.regression
 def test_a_grown_run_completes_although_it_meets_a_quota(connect, kraft_cluster, kraft_client, tap, request):
     def limit(rate):
         kraft_client.api.update_quotas({"data": [{"entity": {"user": None}, "limits": {"producer_byte_rate": rate}}]})

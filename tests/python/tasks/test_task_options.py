@@ -242,7 +242,7 @@ def test_work_runs_async_and_blocking_tasks_together_and_survives_an_exit(kraft_
     assert "kraft-loop" not in [thread.name for thread in threading.enumerate()]
 
 
-@pytest.mark.ci
+@pytest.mark.regression
 def test_work_outlasts_an_outage_beyond_its_clients_timeout(kraft_cluster, kraft_client, topic, caplog):
     stop, seen = threading.Event(), []
     with Client(kraft_cluster.http_servers, timeout_s=worker.QUIET_S - 1) as client, ThreadPoolExecutor(1) as pool:

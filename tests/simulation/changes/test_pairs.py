@@ -114,7 +114,7 @@ def ended_count(seen: dict[str, Any]) -> int:
 
 
 def cases() -> list[Any]:
-    """Return all cases. CI runs every 49th of them, and those that are known to need a guard in the nodes."""
+    """Return all cases. CI runs those that are known to need a guard in the nodes, and `--long` every 49th too."""
     guarded = {
         (Pair("tiered", "trim", "compact"), "at-once"),
         (Pair("tiered", "trim", "untier"), "follower-absent"),
@@ -126,7 +126,9 @@ def cases() -> list[Any]:
         pair, mode = case
         if mode == "follower-absent" and pair.first == "shrink":
             continue  # the follower can't get its replica back while it is down
-        mark = pytest.mark.ci if case in guarded or number % 49 == 0 else pytest.mark.long
+        mark = pytest.mark.regression if number % 49 == 0 else pytest.mark.long
+        if case in guarded:
+            mark = pytest.mark.ci
         found.append(pytest.param(*case, id="-".join(map(str, case)), marks=mark))
     return found
 
