@@ -64,7 +64,7 @@ async def paused(monkeypatch, owner, method, site, *arguments):
         await command
 
 
-@pytest.mark.ci
+@pytest.mark.regression
 async def test_r7_a_nightly_backup_stops_growing_and_every_kept_checkpoint_restores(
     kraft, source, store_url, small_objects
 ):

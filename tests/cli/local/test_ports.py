@@ -72,7 +72,7 @@ def last_node_of_up(kraft, *arguments):
     return json.loads(ended.out)["nodes"][-1]
 
 
-@pytest.mark.ci
+@pytest.mark.regression
 @pytest.mark.usefixtures("real_nodes")
 @pytest.mark.parametrize("moment", MOMENTS)
 @pytest.mark.parametrize(
