@@ -100,6 +100,8 @@ class Advisor(Operator):
         is_drawn = may_be_interrupted and self._chance.random() < INTERRUPTED_SHARE
         interruption = Interruption(0.01 * 100 ** self._chance.random(), strike) if is_drawn else None
         servers, began_s = at or ",".join(f"{node.host}:{node.port}" for node in self.running), time.monotonic()
+        if words[:2] == ("log", "dirs"):  # it reads folders, and refuses an address
+            servers = ""
         result = commands.run(servers, *words, journal=self.journal, interruption=interruption)
         if DESTRUCTIVE.search(line := " ".join(words)) and (is_hit or result.code != REFUSED):
             ended_s = time.monotonic() + AFTERMATH_S * bool(is_hit and result.code != 0)

@@ -50,7 +50,8 @@ class Interruption:
 
 def run(servers: str, *words: str, journal: Path, interruption: Interruption | None = None) -> Result:
     """Run the command to its end, and add it to the journal with all that it printed."""
-    command, pipe, began = [str(KRAFT), "-b", servers, "--yes", *words], subprocess.PIPE, time.strftime("%H:%M:%S")
+    address = ["-b", servers] if servers else []
+    command, pipe, began = [str(KRAFT), *address, "--yes", *words], subprocess.PIPE, time.strftime("%H:%M:%S")
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, text=True) as process:
         try:
             if interruption is not None:
