@@ -82,6 +82,13 @@ class ForeignCopy:
     """The schema id of every (subject, version) that was read, including the versions that are not imported."""
 
 
+class _Use(Struct):
+    """A version of a subject that has some schema."""
+
+    subject: str
+    version: Number
+
+
 class _Page(Struct):
     part: RegistryCopy
     next_page: str | None
@@ -215,11 +222,19 @@ class RegistryReader:
                 if failure.status in (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN):
                     continue
                 raise
+            if self._is_listed(schema_id):  # it was registered during the read, and so were all later ones
+                return
             raise Failure(
                 f"{self._client.server} has schema {schema_id}, but its lists of subjects and versions end at schema "
-                f"{highest_id}, and nothing was imported. Raise that registry's limit for lists, let this user read "
-                "all its subjects, or run this again if the schema is new"
+                f"{highest_id}, and nothing was imported. Raise that registry's limit for lists, or let this user "
+                "read all its subjects"
             )
+
+    def _is_listed(self, schema_id: int) -> bool:
+        """Whether the registry's lists of subjects and versions lead to this schema now."""
+        uses = self._find(CALLS.list_schema_versions(schema_id, deleted=True), list[_Use]) or ()
+        subjects = set(self._subjects())
+        return any(use.subject in subjects and use.version in self._numbers(use.subject, deleted=True) for use in uses)
 
     def _version(self, subject: str, number: int) -> _Version:
         version: _Version = self._get(CALLS.get_subject_version(subject, number, deleted=True), _Version)

@@ -209,6 +209,29 @@ async def test_c1_an_import_reads_every_page_or_fails_if_a_list_was_cut(kraft, t
         assert await target.ok("GET", "/subjects") == []
 
 
+@pytest.mark.ci
+async def test_a_schema_that_is_registered_during_an_import_does_not_fail_it(kraft, target):
+    versions = [{"id": at + 1, "schema": text_of(record(name=f"R{at}"))} for at in range(2)]
+    documents = {
+        "/subjects": ["s"],
+        "/subjects/s/versions": [1],
+        "/subjects/s/versions/1": versions[0],
+        "/schemas/ids/2": versions[1],
+        "/schemas/ids/2/versions": [{"subject": "s", "version": 2}],
+    }
+
+    async def answer(request):
+        if request.path == "/schemas/ids/2":
+            documents["/subjects/s/versions"] = [1, 2]
+        if request.path in documents:
+            return web.json_response(documents[request.path])
+        return web.json_response({"error_code": 40401, "message": "not found"}, status=404)
+
+    async with RawTestServer(answer) as server:
+        await kraft(target, "schema", "import", "--from", f"http://127.0.0.1:{server.port}")
+    assert await target.ok("GET", "/subjects/s/versions") == [1]
+
+
 async def fill(api):
     """A gap in the ids, a reference to a subject that sorts later, a soft-deleted version, and a level."""
     await api.register("gone", "double")
