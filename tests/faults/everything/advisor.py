@@ -234,10 +234,16 @@ class Advisor(Operator):
             self._evidence.counts["refusals that advise: kraft topic delete"] += 1
             self.delete_topics(*deletion[1].split())
             refusal = self.run(*words, at=at)
-        if refusal.code == REFUSED and "--without-schemas" in refusal.errors:
-            self._say("  it refuses, and advises --without-schemas")
-            self._evidence.counts["refusals that advise: --without-schemas"] += 1
-            return self.run(*words, "--without-schemas", at=at)
+        # The second concerns a queue whose workers keep running, as they do in a round (S37).
+        for option, sign in (
+            ("--without-schemas", "--without-schemas"),
+            ("--allow-expiry", "old jobs of these queues"),
+        ):
+            if refusal.code == REFUSED and sign in refusal.errors:
+                self._say(f"  it refuses, and advises {option}")
+                self._evidence.counts[f"refusals that advise: {option}"] += 1
+                words = [*words, option]
+                refusal = self.run(*words, at=at)
         return refusal
 
     def _obey(self, command: str, node: Node, reason: str) -> None:
