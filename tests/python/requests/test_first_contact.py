@@ -13,7 +13,7 @@ import pytest
 from cli.client.bootstrap import Server
 from cli.client.http_client import HttpClient
 from cli.terminal.invocation import Invocation
-from kraft_log import Client
+from kraft_log import Client, __version__
 from kraft_log.core.protocol import retries
 from kraft_log.core.protocol.calls import Call
 from kraft_log.core.requests import first_contact, session
@@ -45,6 +45,7 @@ class Responder(BaseHTTPRequestHandler):
         self.send_response(stand.status)
         if stand.cluster:
             self.send_header("Kraft-Cluster", stand.cluster)
+            self.send_header("Kraft-Release", __version__)
         self.send_header("Content-Length", str(len(stand.body)))
         self.end_headers()
         self.wfile.write(stand.body)
@@ -121,8 +122,8 @@ def test_n1_a_late_response_of_another_cluster_causes_a_warning_and_changes_noth
     late, node = stand("shop/2", is_frozen=True), stand()
     client = ask(connect, late, node)
     late.may_respond.set()
-    wait_until(lambda: client.api.list_brokers() and caplog.messages)
-    assert f"{node.address} and {late.address} lead to different clusters" in caplog.text
+    warning = f"{node.address} and {late.address} lead to different clusters"
+    wait_until(lambda: client.api.list_brokers() and warning in caplog.text)
     client.api.list_brokers()
     assert (len(late.requests), node.requests[-1]["Kraft-Cluster"]) == (1, "shop/1")
 
