@@ -54,7 +54,7 @@ class Compare(Job[list[list[str]]], frozen=True):
     level: Level
 
 
-Conversion: TypeAlias = Literal["encode", "decode", "validate"]
+Conversion: TypeAlias = Literal["encode", "decode", "validate", "check_whole"]
 
 
 class Mismatch(Struct, frozen=True, array_like=True):

@@ -153,8 +153,8 @@ def _convert(job: Convert) -> Iterator[bytes | str]:
     size_bytes = 0
     for item in job.items:
         try:
-            if job.conversion == "validate":
-                parsed.validate(item)
+            if job.conversion in ("validate", "check_whole"):
+                (parsed.validate if job.conversion == "validate" else parsed.check_whole)(item)
                 converted = b""
             else:
                 converted = (parsed.encode if job.conversion == "encode" else parsed.decode)(item, is_v2=job.is_v2)

@@ -62,6 +62,9 @@ class ParsedSchema(ABC):
     @abstractmethod
     def validate(self, payload: bytes) -> None: ...
 
+    def check_whole(self, payload: bytes) -> None:  # noqa: B027 - only Protobuf skips what it does not know
+        """Raise MismatchError if `decode` leaves out a part of the payload."""
+
 
 def parse_json(text: str, name: str) -> Any:
     """Parse the JSON text of a schema. Raise INVALID_SCHEMA if the text is not JSON or is nested too deeply.

@@ -176,6 +176,13 @@ class ProtobufSchema(ParsedSchema):
         if missing := self._read(payload).FindInitializationErrors():
             raise MismatchError("is required, but missing", missing[0])
 
+    def check_whole(self, payload: bytes) -> None:
+        message = self._read(payload)
+        size_bytes = len(message.SerializePartialToString())
+        message.DiscardUnknownFields()
+        if len(message.SerializePartialToString()) != size_bytes:
+            raise MismatchError("the payload has fields that its schema lacks")
+
     def _read(self, payload: bytes) -> Any:
         """Parse a payload, which has the number of indexes, the indexes of the message type, and then the message."""
         if (found := message_indexes(payload)) is None:

@@ -24,7 +24,7 @@ from schemas.subjects import subject_of
 PAYLOADS_MAX: Final = 10_000
 
 
-class DecodeRequest(Struct, forbid_unknown_fields=True, kw_only=True):
+class DecodeRequest(Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
     payloads: Annotated[list[bytes], Meta(max_length=PAYLOADS_MAX)]
     """The keys or values to decode, each in base64, without the prefix that names the schema."""
     schema_id: Annotated[int, Meta(ge=0, le=NUMBER_MAX)] | None = None
@@ -37,6 +37,8 @@ class DecodedPayload(Answer):
     """The JSON document, in base64."""
     error: str | UnsetType = UNSET
     """Why the payload does not fit the schema. It is present instead of `data`."""
+    is_partial: bool | UnsetType = UNSET
+    """True if `data` lacks fields of a Protobuf payload, because the schema lacks them."""
 
 
 class DecodeResponse(Answer):
@@ -71,4 +73,9 @@ async def post_decode(context: Context, topic: Topic, body: DecodeRequest) -> De
     results = [
         DecodedPayload(error=result) if isinstance(result, str) else DecodedPayload(data=result) for result in converted
     ]
+    if known.definition.schema_type == "PROTOBUF":
+        checks = await client.converter.convert("check_whole", known.definition, body.payloads[: len(results)])
+        for result, check in zip(results, checks, strict=True):
+            if result.data is not UNSET and isinstance(check, str):
+                result.is_partial = True
     return DecodeResponse(schema_id=known.schema.schema_id, results=results)

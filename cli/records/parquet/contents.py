@@ -1,7 +1,7 @@
 """The columns for the keys of a table's records, or those for their values.
 
-Invariant: every key and value is in its row, exactly. It is typed, or text, or else it keeps its bytes. Only the
-fields of a Protobuf payload that its own schema lacks are left out, as in all decoded reads.
+Invariant: every key and value is in its row, exactly. It is typed, or text, or else it keeps its bytes. A Protobuf
+payload with fields that its own schema lacks is typed, and keeps its bytes too.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from cli.records.parquet.decoding import Decoders
 
 _WITHOUT_SCHEMA: Final = "it names no schema"
+_PARTIAL: Final = "it has fields that its schema lacks, and only the others are in their columns"
 _prefix_of: Final = itemgetter(slice(PREFIX_BYTES))
 _first_byte_of: Final = itemgetter(0)
 
@@ -97,10 +98,11 @@ class ContentColumns:
                 typed.append((indexes, array_of(decoded.cells, decoder.column, self.type)))
                 schema_ids.append((indexes, pa.repeat(pa.scalar(decoder.schema_id, pa.int32()), len(indexes))))
                 type_names.append((indexes, pa.repeat(pa.scalar(decoder.column.type.name, pa.string()), len(indexes))))
-                converted.errors |= {indexes[at]: reason for at, reason in decoded.errors.items()}
+                errors = dict.fromkeys(decoded.partial, _PARTIAL) | decoded.errors
+                converted.errors |= {indexes[at]: reason for at, reason in errors.items()}
                 for at, rest in decoded.rests.items():
                     rests[indexes[at]] = rest
-                kept: Sequence[int] = [indexes[at] for at in decoded.errors]
+                kept: Sequence[int] = [indexes[at] for at in errors]
             elif decoder == _WITHOUT_SCHEMA and not self._known:
                 texts, others = _texts(group.contents)
                 typed.append((indexes, texts))

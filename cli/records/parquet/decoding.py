@@ -11,6 +11,7 @@ from collections import Counter
 from dataclasses import dataclass
 from functools import cached_property
 from http import HTTPStatus
+from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
@@ -43,6 +44,8 @@ class Decoded(NamedTuple):
     """The JSON for `record_columns.REST`, where a cell does not hold its payload exactly."""
     errors: dict[int, str]
     """Why a payload has no cell."""
+    partial: list[int]
+    """The payloads whose cells lack fields, because their schema lacks them."""
 
 
 @dataclass(eq=False)
@@ -68,27 +71,31 @@ class Decoder:
     def decode(self, contents: Sequence[bytes], start: int) -> Decoded:
         """Decode the payloads that begin at `start` in each of `contents`."""
         cells = read_cells(self._read_avro, contents, start) if self._read_avro else [UNREAD] * len(contents)
-        decoded = Decoded(cells, {}, {})
+        decoded = Decoded(cells, {}, {}, [])
         unread = [index for index, cell in enumerate(cells) if cell is UNREAD]
-        for index, document in zip(unread, self._documents([contents[at][start:] for at in unread]), strict=True):
+        documents = self._documents([contents[at][start:] for at in unread])
+        for index, (document, is_partial) in zip(unread, documents, strict=True):
             cells[index] = None
+            if is_partial:
+                decoded.partial.append(index)
             if isinstance(document, str):
                 decoded.errors[index] = document
             else:
                 self._convert(document, index, decoded)
         return decoded
 
-    def _documents(self, payloads: list[bytes]) -> Iterator[bytes | str]:
-        """Yield the JSON of each payload, or why it has none."""
+    def _documents(self, payloads: list[bytes]) -> Iterator[tuple[bytes | str, bool]]:
+        """Yield the JSON of each payload or why it has none, and whether that JSON lacks fields."""
         if self.schema_type == "JSON":
-            yield from payloads
+            yield from zip(payloads, repeat(False))
             return
         texts = [base64.b64encode(payload).decode() for payload in payloads]
         api = self.client.api.using(patient=True)
         while texts:
             results = api.decode_records(self.topic, {"schema_id": self.schema_id, "payloads": texts})["results"]
             for result in results:
-                yield result["error"] if "error" in result else base64.b64decode(result["data"])
+                document = result["error"] if "error" in result else base64.b64decode(result["data"])
+                yield document, result.get("is_partial", False)
             texts = texts[len(results) :]
 
     def _convert(self, document: bytes, index: int, decoded: Decoded) -> None:

@@ -182,6 +182,21 @@ def test_protobuf_payload_is_read_as_the_message_that_it_names(site):
     }
 
 
+def test_protobuf_payload_with_fields_that_its_schema_lacks_is_typed_and_keeps_its_bytes(site):
+    topic, copy = site.topic(), site.topic()
+    schema = proto("message A { int32 id = 1; B b = 2; } message B { int32 n = 1; }")
+    prefix = b"\0" + site.register(f"{topic}-value", schema, "PROTOBUF").to_bytes(4) + b"\0"
+    known, with_third, with_inner = (prefix + b"\x08\x07" + rest for rest in (b"", b"\x18\x01", b"\x12\x02\x18\x01"))
+    write(site, topic, known, with_third, with_inner)
+    ended = site.export(topic)
+    table = pq.read_table(pa.BufferReader(ended.out))
+    assert (table["id"].to_pylist(), table["_raw_value"].to_pylist()) == ([7] * 3, [None, with_third, with_inner])
+    assert f"offset 1 of {topic}-0: it has fields that its schema lacks" in ended.err
+    site.load(copy, ended.out, "--schema", f"{topic}-value", "--schema-ids", "keep")
+    assert site.records(copy)[1:] == site.records(topic)[1:]
+    assert "may mean another schema here" in site.load(copy, ended.out, "--schema", f"{topic}-value", code=1).err
+
+
 @pytest.mark.parametrize("kind", ["JSON", "PROTOBUF"])
 def test_ordinary_values_are_in_their_columns_and_have_no_rest(site, kind):
     moment = dt.datetime(2026, 1, 31, 12, 30, 0, 250_000, dt.UTC)
