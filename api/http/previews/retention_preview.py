@@ -3,7 +3,7 @@
 The command line and the console show their warning before such a change.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final
 
 from aiohttp import web
@@ -123,8 +123,7 @@ async def _preview(
     pace = Pace()
     rights = client_rights()
     becomes_compacted: dict[CountedLog, bool] = {}
-    letter_topics = {topic.name for topic in dead_letter_topics(node.image)}
-    letter_losses = []
+    newly_compacted = set()
     waiting_ids = set()
     for topic, old, new in changed:
         if keeps_less(old, new) and not is_internal(topic):
@@ -136,8 +135,8 @@ async def _preview(
                 limits = Limits(retention.age_ms, retention.size_bytes)
                 logs = (CountedLog(topic.topic_id, index, limits) for index in range(len(topic.partitions)))
                 becomes_compacted.update(dict.fromkeys(logs, begins_compaction(old, new)))
-                if topic.name in letter_topics and begins_compaction(old, new):
-                    letter_losses.append(f"In {topic.name}, dead letters with the same key will replace each other.")
+                if begins_compaction(old, new):
+                    newly_compacted.add(topic.name)
         await pace.pause_if_due()
     found = await node.coordinators.record_counter.count(becomes_compacted, waiting_ids)
     for log, counts in found.items():
@@ -145,7 +144,7 @@ async def _preview(
         preview.expiring_count += counts.expiring_count
         if becomes_compacted[log]:
             preview.compacted_count += max(0, counts.end_offset - counts.start_offset - counts.expiring_count)
-    if losses := [*_losses(preview), *letter_losses[:LETTER_TOPICS_NAMED_MAX]]:
+    if losses := [*_losses(preview), *_letter_losses(node, newly_compacted)]:
         jobs = await count_lost_jobs(request, await _new_starts(node, found, becomes_compacted))
         preview.warning = " ".join(filter(None, [text, *losses, jobs.warning]))
     return preview
@@ -175,6 +174,14 @@ async def _new_starts(
             present_start = kept.end_offset - kept.expiring_count
             starts[topic.name, log.partition] = NewStart(present_start + counts.expiring_count)
     return starts
+
+
+def _letter_losses(node: Node, newly_compacted: Collection[str]) -> list[str]:
+    if not newly_compacted:  # the search reads all topics, and `kraft apply` asks for a preview of each
+        return []
+    names = [topic.name for topic in dead_letter_topics(node.image) if topic.name in newly_compacted]
+    named = names[:LETTER_TOPICS_NAMED_MAX]
+    return [f"In {name}, dead letters with the same key will replace each other." for name in named]
 
 
 def _losses(preview: RetentionPreview) -> Iterator[str]:
