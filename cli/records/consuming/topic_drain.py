@@ -86,8 +86,19 @@ class TopicDrain:
         if self._consumer.topic_id != topic_id:
             raise RecreatedFailure(topic)
         self.partitions = self._consumer.partitions
+        if start != START and not selects_by_time:
+            self._await_all_starts()
         for partition, extent in self._consumer.extents.items():
             self.positions.setdefault(partition, Position(extent.start))
+
+    def _await_all_starts(self) -> None:
+        """Raise Failure unless every start is found. A later run would read a partition without a position whole."""
+        for partition in self.partitions:
+            try:
+                self._await_extent(partition)
+            except _UnreadableError as error:
+                problem = f"the first run needs the start of -o in {self.topic} partition {partition} ({error})"
+                raise Failure(f"{problem}; nothing was read", ExitCode.UNAVAILABLE) from None
 
     def partitions_beyond_end(self) -> list[int]:
         """Return the partitions that are known to end before their positions."""

@@ -295,6 +295,21 @@ async def test_an_offline_partition_is_named_and_left_for_the_next_run(
 
 
 @pytest.mark.long
+async def test_a_first_run_with_a_start_stores_nothing_while_a_partition_is_offline(kraft, folder, tmp_path):
+    async with running_site(tmp_path / "three", 3) as site:
+        topic = await site.create("t", 3)
+        await write(site, 2, 2, 2)
+        node = site.cluster.leader(topic, 1)
+        await node.stop()
+        from_last = *folder.export(None), "-o", "-1"
+        assert "t partition 1" in (await kraft(site, *from_last, "--timeout", "4", code=5)).err
+        started = await site.cluster.start_node(node.node.broker_id)
+        await until(lambda: started.is_ready)
+        await kraft(site, *from_last)
+        assert folder.rows() == rows([1], [1], [1])
+
+
+@pytest.mark.long
 async def test_a_bucket_without_conditional_writes_and_a_missing_parent_are_refused(site, kraft, bucket, tmp_path):
     await write(site, 1)
     bucket.ignores_conditions = True
