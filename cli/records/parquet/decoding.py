@@ -120,6 +120,8 @@ class Decoders:
     """The decoders of one command. Each schema is looked up once."""
 
     def __init__(self, client: HttpClient) -> None:
+        self.forbidden: set[SchemaKey] = set()
+        """The schemas that have no decoder because the user may not read them."""
         self._client = client
         self._schemas: dict[tuple[str, SchemaKey], tuple[int, SchemaTypes] | str] = {}
         self._unknown_counts = Counter[tuple[str, str]]()
@@ -155,6 +157,8 @@ class Decoders:
         except RequestFailure as failure:
             if failure.status not in _UNUSABLE:
                 raise
+            if failure.status == HTTPStatus.FORBIDDEN:
+                self.forbidden.add(key)
             self._unknown_counts[topic, part] += 1
             self._schemas[topic, key] = failure.message
         return self._schemas[topic, key]

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 
 Headers = tuple[tuple[str, bytes | None], ...]
 
+_NO_SCHEMA: Final = -1
 _SCHEMA_OPTIONS: Final = {"key": "--key-schema", "value": "--schema"}
 _SCHEMA_HEADERS: Final = {"key": KEY_HEADER, "value": VALUE_HEADER}
 _EXPORTED_TYPES: Final = {
@@ -214,11 +215,7 @@ class ParquetInput:
         partitions = columns[record_columns.PARTITION]
         if keys is None:
             keys = self._exported("key", columns, headers)
-            # A key with another schema id, or as JSON, has other bytes, and so belongs in another partition.
-            encoder = self._options.encoders.get("key")
-            is_changed = pc.not_equal(columns[record_columns.SCHEMA_ID["key"]], encoder.schema_id if encoder else -1)
-            is_changed = pc.and_(is_changed.fill_null(fill_value=False), columns[record_columns.RAW["key"]].is_null())
-            partitions = pc.if_else(is_changed, None, partitions)
+            partitions = pc.if_else(self._are_changed(keys, columns), None, partitions)
         else:
             partitions = pa.nulls(len(run), pa.int32())
             _remove_schema_header("key", headers, [True] * len(run))
@@ -226,6 +223,14 @@ class ParquetInput:
         if pc.less(partitions, 0).true_count:
             raise UnfitValueError(f"{record_columns.PARTITION} is negative")
         return list(map(Line, run.numbers, keys, values, headers, times_ms, partitions.to_pylist()))
+
+    def _are_changed(self, keys: list[Any], columns: dict[str, pa.Array]) -> pa.Array:
+        """Return which keys get, lose or change a schema id. They have other bytes, and belong in other partitions."""
+        encoder = self._options.encoders.get("key")
+        former_ids = columns[record_columns.SCHEMA_ID["key"]].fill_null(_NO_SCHEMA)
+        has_other_id = pc.not_equal(former_ids, encoder.schema_id if encoder else _NO_SCHEMA)
+        is_converted = pc.and_(pa.array(keys, pa.binary()).is_valid(), columns[record_columns.RAW["key"]].is_null())
+        return pc.and_(has_other_id, is_converted)
 
     def _exported(self, part: str, columns: dict[str, pa.Array], headers: list[Headers]) -> list[bytes | None]:
         """Return the keys or the values of an export. Each is either raw, or text, or typed, or null."""
@@ -254,6 +259,8 @@ class ParquetInput:
             self._notice_once(f"The {part}s had a schema, and are now written as JSON. To encode them, add {option}.")
         fields = {record_columns.field_name(own): columns[own] for own in columns if own not in record_columns.NAMES}
         if part == "value" and (fields or name not in columns):
+            if pc.and_(is_typed, array.is_valid()).true_count:
+                raise UnfitValueError(f"the value is in the column {name}: remove the column {next(iter(fields))}")
             name = ""
             array = pa.StructArray.from_arrays(fields.values(), fields) if fields else pa.repeat(_NO_FIELDS, len(raws))
         self._contents[part].check_type_names(columns[record_columns.TYPE_NAME[part]].filter(is_typed))

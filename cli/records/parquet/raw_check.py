@@ -6,7 +6,7 @@ from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.outputs.record_format import Headers
 from cli.records.parquet.decoding import Decoders
 from cli.records.parquet.json_rows import UnfitValueError
-from schemas.framing import frame_of
+from schemas.framing import Frame, frame_of
 
 
 class RawCheck:
@@ -19,14 +19,20 @@ class RawCheck:
         frame = frame_of(raw, headers, is_key=part == "key")
         if frame is None or not isinstance(frame.schema, int):  # a GUID means the same schema everywhere
             return
+        if self._may_decode(part, frame):
+            raise UnfitValueError(
+                f"the export has not decoded the {part}, whose schema id {frame.schema} may mean another schema here. "
+                "--schema-ids keep writes its bytes unchanged"
+            )
+
+    def _may_decode(self, part: str, frame: Frame) -> bool:
+        """Whether the payload decodes here, or this user lacks the permission to find that out."""
         decoder = self._decoders.find(self._topic, part, frame)
+        if isinstance(decoder, str):
+            return frame.schema in self._decoders.forbidden
         try:
-            if isinstance(decoder, str) or decoder.decode([frame.payload], 0).errors:
-                return
+            return not decoder.decode([frame.payload], 0).errors
         except RequestFailure as failure:
             if failure.status != HTTPStatus.FORBIDDEN:  # a writer needs no permission to read
                 raise
-        raise UnfitValueError(
-            f"the export has not decoded the {part}, whose schema id {frame.schema} may mean another schema here. "
-            "--schema-ids keep writes its bytes unchanged"
-        )
+            return True

@@ -11,7 +11,10 @@ from decimal import Decimal
 import pyarrow as pa
 import pytest
 
+from cli.client.http_client import RequestFailure
+from cli.records.parquet import decoding
 from cli.records.parquet.input_records import ParquetInput, ParquetOptions
+from cli.records.schema_types import fetch_types
 from cli.terminal.failure import Failure
 from scripts.bench.nodes import KRAFT
 from tests.cli.parquet.conftest import file_of
@@ -191,6 +194,38 @@ def test_keys_that_change_do_not_keep_their_old_partitions(site, options):
     write(site, topic, *({"key": key, "value": value, "partition_id": partition} for partition in range(4)))
     site.load(copy, site.export(topic).out, *options)
     assert len({one["partition_id"] for one in site.records(copy)}) == 1
+
+
+def test_plain_keys_that_get_a_schema_do_not_keep_their_old_partitions(site):
+    topic, copy = site.topic(4), site.topic(4)
+    site.register(f"{copy}-key", "long")
+    write(site, topic, *({"key": key, "value": "v", "partition_id": at} for at in range(4) for key in ("7", None)))
+    site.load(copy, site.export(topic).out, "--key-schema")
+    assert len({one["partition_id"] for one in site.records(copy) if one["key"]}) == 1
+    assert [one["partition_id"] for one in site.records(copy) if not one["key"]] == [0, 1, 2, 3]
+
+
+def test_added_column_does_not_replace_a_value_that_is_no_record(site):
+    topic = site.topic()
+    write(site, topic, framed(site.register(f"{topic}-value", "string"), "string", "tea"))
+    table = site.table(topic).append_column("__index_level_0__", [[3]])
+    assert "remove the column __index_level_0__" in site.load(site.topic(), file_of(table), code=1).err
+
+
+def test_raw_value_whose_schema_the_user_may_not_read_is_refused(site, monkeypatch):
+    """C5"""
+    columns = {"_tombstone": [False], "_raw_value": [b"\0\0\x7f\0\0x"]}
+    site.load(site.topic(), columns)
+
+    def refuse(*arguments):
+        try:
+            fetch_types(*arguments)
+        except RequestFailure as failure:
+            failure.status = 403
+            raise
+
+    monkeypatch.setattr(decoding, "fetch_types", refuse)
+    assert "may mean another schema here" in site.load(site.topic(), columns, code=1).err
 
 
 def test_export_that_duckdb_has_filtered_imports_with_another_schema(site):
