@@ -5,8 +5,8 @@ earlier time. A leader makes that walk in the background, or when a read needs i
 repeating the walk.
 
 The file is only a cache, so it is never fsynced. Stretches are about offsets, and not about files, so they stay true
-through compaction, repairs and uploads. The file is ignored if its CRC is wrong, or if the log has another leader epoch
-at its last offset, as after a truncation (S4).
+through compaction, repairs and uploads. A truncation removes the file. It is also ignored if its CRC is wrong, or if
+the log has another leader epoch at its last offset (S4).
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from bisect import bisect_right
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from logstore.files.partition_folder import TIME_STRETCHES_FILE
 from logstore.storage import read_whole_file, write_fully
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
     from logstore.partition_log import PartitionLog
 
-FILE_NAME: Final = "time-stretches"
 STRETCH_BYTES: Final = 4 << 20
 """The size of records up to which neighbouring stretches are joined. A read scans up to so much at each of its ends."""
 STRETCHES_MAX: Final = 4096
@@ -58,7 +58,7 @@ class TimeStretches:
     def __init__(self, log: PartitionLog, start_offset: int) -> None:
         """Read the log's file, without the stretches that end before the partition's `start_offset`."""
         self._log = log
-        self._path = f"{log.folder}/{FILE_NAME}"
+        self._path = f"{log.folder}/{TIME_STRETCHES_FILE}"
         self._generation = log.generation
         self._stretches: list[Stretch] = []
         self._learned_bytes = 0

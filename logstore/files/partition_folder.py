@@ -12,6 +12,7 @@ from logstore.storage import Storage, read_whole_file, write_fully
 from wire.identifiers import uuid_from_text, uuid_to_text
 
 METADATA_FILE: Final = "partition.metadata"
+TIME_STRETCHES_FILE: Final = "time-stretches"
 NAME_BYTES_MAX: Final = 255
 SHORTENED_MARK: Final = "~"
 

@@ -72,7 +72,7 @@ async def test_a_leader_learns_a_large_logs_times_before_the_first_search(site, 
 @pytest.mark.parametrize("fault", ["a flipped bit", "another history"])
 async def test_times_that_may_be_wrong_are_learned_again(site, monkeypatch, fault):
     _, first_bytes = await spans_of(site, 3_000, 4_000)
-    path = Path(site.replica().log.folder) / time_stretches.FILE_NAME
+    path = Path(site.replica().log.folder) / time_stretches.TIME_STRETCHES_FILE
     if fault == "a flipped bit":
         path.write_bytes(path.read_bytes()[:-1] + b"\x01")
     else:
@@ -87,7 +87,7 @@ async def test_the_file_stays_small_and_true_in_a_long_log(site, monkeypatch):
     for day in (3, 39, 0, 3):
         found, _ = await spans_of(site, 1000 * day, 1000 * day + 5)
         assert found == [(5 * at, 5 * at + 5) for at, time in enumerate(DAYS) if time == day]
-    path = Path(site.replica().log.folder) / time_stretches.FILE_NAME
+    path = Path(site.replica().log.folder) / time_stretches.TIME_STRETCHES_FILE
     assert path.stat().st_size <= 8 + 4 * 40
 
 
