@@ -81,6 +81,7 @@ class QuotaReserve:
                 self.is_quota_reached = True
             elif error.errno in UNSUPPORTED:
                 self._is_possible = False
+                self._give_up_all()  # no refill could end `is_quota_reached` any more
         finally:
             self._refilling.release()
 

@@ -95,6 +95,18 @@ def test_s19_the_reserve_for_a_quota_is_given_up_on_a_disk_that_really_fills(mon
     assert not reserve.is_refill_due()
 
 
+def test_s19_a_start_without_space_does_not_keep_a_file_system_without_fallocate_full(monkeypatch):
+    disk, reserve, _ = with_reserve(RESERVED_BYTES // 2)
+    assert reserve.free_bytes("data") < RESERVED_BYTES
+
+    def refuse(*_):
+        raise OSError(errno.EOPNOTSUPP, "Operation not supported")
+
+    monkeypatch.setattr(disk, "allocate", refuse)
+    reserve.refill()
+    assert reserve.free_bytes("data") == 1 << 40
+
+
 def test_l12_the_cleaner_passes_over_a_segment_without_using_up_the_quota():
     disk, reserve, owner = with_reserve(90_000)
     log = owner.log(config=replace(COMPACT, segment_bytes=1 << 20))
