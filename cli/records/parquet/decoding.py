@@ -11,7 +11,6 @@ from collections import Counter
 from dataclasses import dataclass
 from functools import cached_property
 from http import HTTPStatus
-from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
@@ -87,7 +86,7 @@ class Decoder:
     def _documents(self, payloads: list[bytes]) -> Iterator[tuple[bytes | str, bool]]:
         """Yield the JSON of each payload or why it has none, and whether that JSON lacks fields."""
         if self.schema_type == "JSON":
-            yield from zip(payloads, repeat(False))
+            yield from ((payload, False) for payload in payloads)
             return
         texts = [base64.b64encode(payload).decode() for payload in payloads]
         api = self.client.api.using(patient=True)
