@@ -1,5 +1,7 @@
 """A mirror frees full disks by following its source's start, and never trims a promoted topic (L12, M2)."""
 
+from unittest.mock import ANY
+
 import pytest
 
 from cli.mirroring import feed, fetcher
@@ -41,8 +43,13 @@ async def test_l12_a_mirror_trims_while_full_followers_block_its_writes(
         await disks.leave_free(50, *(follower.broker_id for follower in leader.follower_states()))
         await write(source, 10)
 
-        await kraft(disks, *once, "--timeout", "2", code=1)
-        assert len(disks.node.image.partition(*leader.key).in_sync_replicas) == 1
+        async def is_blocked():
+            ended = await kraft(disks, *once, "--timeout", "2", code=ANY)
+            assert ended.code != 0
+            return ended.code == 1 and len(disks.node.image.partition(*leader.key).in_sync_replicas) == 1
+
+        # On a busy machine, a run may time out before it has filled the followers.
+        assert await is_blocked() or await is_blocked()
         assert (leader.log.log_start_offset, leader.high_watermark < 48) == (0, True)
 
         await source.http("POST", TRIM, json={"before_offset": source_start})

@@ -28,6 +28,7 @@ async def site(tmp_path, monkeypatch):
     monkeypatch.setattr(time_stretches, "STRETCH_BYTES", 2_000)
     monkeypatch.setattr(time_spans, "PASSED_BYTES_MAX", 0)
     monkeypatch.setattr(time_spans, "READ_BYTES", 2_000)
+    monkeypatch.setattr(time_spans, "SCAN_S", 60)  # a scan that runs out of time ends elsewhere, and reads other bytes
     async with running_site(tmp_path / "site") as site:
         await site.create("t", 1)
         await fill(site)

@@ -18,6 +18,12 @@ PACKED = {"Content-Type": "application/msgpack"}
 encode = msgspec.msgpack.encode
 
 
+@pytest.fixture(autouse=True)
+def no_stragglers(monkeypatch):
+    """A stall of this process would otherwise make the outcome of the later parts unknown."""
+    monkeypatch.setattr(bundles, "STRAGGLER_WAIT_S", 60)
+
+
 def packed(partition, *records, sequence=0):
     rows = [record if isinstance(record, dict) else {"value": record} for record in records]
     producer = {"producer_id": 7, "producer_epoch": 0, "base_sequence": sequence}
@@ -95,14 +101,18 @@ async def test_a_malformed_or_oversized_bundle_writes_no_part(api, monkeypatch):
 
 async def test_s15_a_part_that_stalls_or_may_be_written_is_unknown(api, monkeypatch):
     append, requests = FakeReplica.append, []
+    is_written = asyncio.Event()
 
     async def append_badly(replica, buffer, **options):
         requests.append(current_request())
         if b"stalls" in buffer:
             await asyncio.Event().wait()
         if b"lost" in buffer:
+            await is_written.wait()  # the first part to end starts the short wait for the others
             raise OutcomeUnknownError(ErrorCode.UNKNOWN_SERVER_ERROR, "a bug")
-        return await append(replica, buffer, **options)
+        appended = await append(replica, buffer, **options)
+        is_written.set()
+        return appended
 
     monkeypatch.setattr(FakeReplica, "append", append_badly)
     monkeypatch.setattr(bundles, "STRAGGLER_WAIT_S", 0.02)

@@ -54,8 +54,9 @@ def counts(monkeypatch):
     read, call = PartitionLog.read, BrokerCalls.call
 
     def counting_read(log, *arguments, **options):
+        found = read(log, *arguments, **options)  # it raises, and is repeated, if the page cache lacks the bytes
         counted["reads"] += not log.name.startswith("__")
-        return read(log, *arguments, **options)
+        return found
 
     def counting_call(calls, broker_id, message, **options):
         counted[type(message).__name__] += 1
@@ -167,7 +168,7 @@ async def test_only_a_new_first_record_costs_a_read_and_a_scrape_costs_nothing(
         take_round = site.node.coordinators.standstill_watch.take_round
         calls = -(-partitions // 500)
         reads, _ = await cost_of(take_round)
-        assert partitions <= reads <= 2 * partitions  # a second attempt if the page cache lacks the bytes
+        assert reads == partitions
         await site.write(aged(0))
         assert await cost_of(take_round) == (0, calls)
         await site.commit("g", 1)

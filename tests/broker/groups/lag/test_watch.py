@@ -5,6 +5,7 @@ from contextlib import closing
 
 import pytest
 
+from api.http.consumers.instances import INSTANCES
 from broker.groups.lag import unread_records, watch
 from broker.groups.lag.start_offsets import StartOffsets
 from tests.api.kafka.harness.group_requests import coordinator
@@ -180,8 +181,12 @@ async def test_a_member_that_begins_at_the_end_is_stuck_only_on_a_new_record(sce
 async def test_an_http_consumer_without_a_commit_is_stuck_if_it_began_before_the_records(scene, start, is_stuck):
     await scene.post("/consumers/g", {"name": "i", "auto.offset.reset": start, "auto.commit.enable": False})
     await scene.post("/consumers/g/instances/i/subscription", {"topics": ["t"]})
-    async with scene.site.cluster.client.get(scene.site.cluster.url("/consumers/g/instances/i/records?timeout=500")):
-        pass
+    cluster = scene.site.cluster
+    (instance,) = cluster.nodes[0].http._app[INSTANCES]._by_name.values()
+    async with asyncio.timeout(60):
+        while not instance.positions:  # a poll may end before the instance has its partition
+            async with cluster.client.get(cluster.url("/consumers/g/instances/i/records?timeout=100")):
+                pass
     assert ("stuck in t-0 at offset 0" in await scene.after(17)) == is_stuck
 
 
