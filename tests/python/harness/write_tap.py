@@ -46,19 +46,33 @@ def lost():
     return NoAnswerError("a node", "lost", is_sent=True)
 
 
+def has_stragglers(answer):
+    return answer.status == 200 and any(result["outcome"] == "unknown" for result in json.loads(answer.body)["results"])
+
+
 class WriteTap:
-    """`handle(write, send, runtime)` returns the response to each write. Awaiting `send()` passes it to the node."""
+    """`handle(write, send, runtime)` returns the response to each write. Awaiting `send()` passes it to the node.
+
+    A node does not wait for the slow parts of a bundle, and on a busy disk any part may be slow. The tap then asks
+    again, so that a test meets only the accidents that it has made itself.
+    """
 
     def __init__(self, monkeypatch):
         self.writes = []
         self.handle = lambda _write, send, _runtime: send()
         real = Requester._send
 
+        async def pass_on(requester, attempt, write):
+            answer = await real(requester, attempt)
+            while write.is_bundle and has_stragglers(answer):
+                answer = await real(requester, attempt)
+            return answer
+
         async def send(requester, attempt):
             if attempt.call.method != "POST" or (write := write_in(attempt)) is None:
                 return await real(requester, attempt)
             self.writes.append(write)
-            return await self.handle(write, lambda: real(requester, attempt), requester.runtime)
+            return await self.handle(write, lambda: pass_on(requester, attempt, write), requester.runtime)
 
         monkeypatch.setattr(Requester, "_send", send)
 

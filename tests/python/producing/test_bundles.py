@@ -25,6 +25,12 @@ from tests.waiting import until, wait_until
 PARTITIONS = 4
 
 
+@pytest.fixture(autouse=True)
+def whole_runs(monkeypatch):
+    """A pause of the process between two messages does not end a run."""
+    monkeypatch.setattr("kraft_log.core.producing.write_plan.GATHERING_S", 60)
+
+
 @pytest.fixture
 def tap(monkeypatch):
     return WriteTap(monkeypatch)
@@ -59,7 +65,6 @@ def test_a_run_for_several_partitions_is_one_request(kraft, wide, tap):
 
 def test_a_run_to_a_far_cluster_is_spread_over_small_bundles(kraft, wide, tap, monkeypatch):
     monkeypatch.setattr("kraft_log.core.requests.requester.FAR_S", 0)
-    monkeypatch.setattr("kraft_log.core.producing.write_plan.GATHERING_S", 60)
     kraft.send_many(wide, spread(range(PARTITIONS), padding=30_000))
     assert [len(write.batches) for write in tap.writes] == [2, 2]
     assert stored(kraft, wide) == list(range(PARTITIONS))
@@ -78,8 +83,7 @@ async def test_concurrent_sends_share_requests_and_a_bad_record_fails_only_its_s
 
 
 @pytest.mark.ci
-def test_no_bundle_is_above_900_kb_although_headers_are_underestimated(kraft, kraft_cluster, tap, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.producing.write_plan.GATHERING_S", 60)
+def test_no_bundle_is_above_900_kb_although_headers_are_underestimated(kraft, kraft_cluster, tap):
     topic = kraft_cluster.create_topic(partitions=16)
     headers = dict.fromkeys("abcdefghijklmnopqrst", b"")
     kraft.send_many(topic, (Message(number, key=number, headers=headers) for number in range(4000)))
@@ -90,7 +94,6 @@ def test_no_bundle_is_above_900_kb_although_headers_are_underestimated(kraft, kr
 @pytest.mark.ci
 def test_records_with_a_schema_share_a_request_and_their_runs_do_not_grow(kraft, wide, tap, monkeypatch):
     monkeypatch.setattr(bulk_send, "REQUEST_RECORDS_MAX", 8)
-    monkeypatch.setattr("kraft_log.core.producing.write_plan.GATHERING_S", 60)
     kraft.api.register_schema(f"{wide}-value", {"schema": '"long"'})
     kraft.send_many(wide, spread(range(40)), schema=True)
     assert [len(write.batches) for write in tap.writes] == [PARTITIONS] * 5
@@ -152,6 +155,7 @@ def test_p2_parts_without_an_offset_go_again_as_they_were(kraft, wide, tap, monk
     first, *repeats = tap.writes
     assert sorted(batch for write in repeats for batch in write.batches) == first.batches
     assert not any(write.is_bundle for write in repeats)
+    wait_until(lambda: not kraft._parts.producer._dispatcher._busy)  # a writer that is still busy would miss the bundle
     kraft.send_many(wide, spread(range(8, 16)))
     assert len(tap.bundles) == bundles_count
     assert stored(kraft, wide) == list(range(16))
@@ -394,7 +398,9 @@ def test_stalled_partitions_do_not_take_the_connections_of_the_others(
 
 @pytest.mark.ci
 @pytest.mark.usefixtures("few_requests")
-def test_a_run_to_stalled_partitions_ends_with_its_timeout(connect, kraft_cluster, tap):
+def test_a_run_to_stalled_partitions_ends_with_its_timeout(connect, kraft_cluster, tap, monkeypatch):
+    """The timeout counts from the write to the first partition, which may take the new topic a while."""
+    monkeypatch.setattr(producer, "Run", lambda deadline_s, scale: Run(deadline_s + 60, scale))
     topic, tap.handle = kraft_cluster.create_topic(partitions=30), Stalls().handle
     kraft = connect(kraft_cluster.http_servers, timeout_s=2)
     with pytest.raises(OutcomeUnknown) as failure:
@@ -404,15 +410,21 @@ def test_a_run_to_stalled_partitions_ends_with_its_timeout(connect, kraft_cluste
 
 
 @pytest.mark.ci
-def test_waiting_behind_its_own_run_does_not_count_against_a_parts_timeout(connect, kraft_cluster, tap, monkeypatch):
-    async def be_slow(_, send, runtime):
-        await runtime.sleep(0.3)
+def test_waiting_behind_its_own_run_does_not_count_against_a_parts_timeout(kraft, kraft_cluster, tap, monkeypatch):
+    def note_run(deadline_s, scale):
+        runs.append(Run(deadline_s, scale))
+        return runs[-1]
+
+    async def take_ten_seconds(_, send, __):
+        runs[0].deadline_s -= 10
         return await send()
 
+    runs = []
+    monkeypatch.setattr(producer, "Run", note_run)
     monkeypatch.setattr(dispatcher, "REQUESTS_MAX", 1)
     monkeypatch.setattr("kraft_log.core.producing.bundles.PARTS_MAX", 2)
-    topic, tap.handle = kraft_cluster.create_topic(partitions=20), be_slow
-    assert connect(kraft_cluster.http_servers, timeout_s=2).send_many(topic, spread(range(20), 20)) == 20
+    topic, tap.handle = kraft_cluster.create_topic(partitions=20), take_ten_seconds
+    assert kraft.send_many(topic, spread(range(20), 20)) == 20
     assert len(tap.bundles) == 10
 
 
@@ -435,6 +447,7 @@ async def test_stalled_partitions_hold_a_bounded_amount_however_many_they_are(kr
 
 
 @pytest.mark.ci
+@pytest.mark.usefixtures("tap")
 @pytest.mark.parametrize("may_share", [True, False])
 def test_threads_do_not_grow_with_the_partitions(kraft_cluster, kraft_client, monkeypatch, may_share):
     monkeypatch.setattr("kraft_log.core.producing.bundles.Bundles.is_usable", may_share)
