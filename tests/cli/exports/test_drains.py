@@ -2,9 +2,10 @@
 
 import asyncio
 import os
-import sys
+from contextlib import redirect_stdout
 
 import pytest
+from structlog.testing import capture_logs
 
 from cli.main import run
 from cli.records.outputs.printer import Printer
@@ -45,10 +46,10 @@ async def test_a_drain_commits_past_markers_and_says_if_its_group_is_beyond_the_
 
 @pytest.mark.ci
 async def test_a_drain_commits_nothing_that_a_pipe_s_reader_has_left(site, monkeypatch):
+    monkeypatch.setattr("cli.records.consuming.piped_records.SETTLING_S", 60)  # the reader may be slow to leave
     await write(site, 2, 1)
     reader, writer = os.pipe()
-    with os.fdopen(writer, "w") as out:
-        monkeypatch.setattr(sys, "stdout", out)
+    with capture_logs(), os.fdopen(writer, "w") as out, redirect_stdout(out):  # the node logs to stdout too
         head = asyncio.create_task(asyncio.to_thread(lambda: (os.read(reader, 1), os.close(reader))))
         await asyncio.to_thread(run, [*DRAIN, "-b", site.servers])
         await head
