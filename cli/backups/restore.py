@@ -218,6 +218,13 @@ async def _choose(store: Store, source: _Source, prefix: str = "") -> Checkpoint
     return checkpoint
 
 
+async def _resumed(client: HttpClient, store: Store, source: _Source, choices: TopicChoices) -> _Source:
+    """Return the source with the checkpoint of an unfinished restore, unless the user has chosen one."""
+    if source.choice != CheckpointChoice():
+        return source
+    return dataclasses.replace(source, choice=await unfinished_choice(client, store, source.pattern, choices.prefix))
+
+
 def _name(checkpoint: Checkpoint) -> str:
     return f"checkpoint {checkpoint.number} of {time_text(checkpoint.created_ms)}"
 
@@ -238,11 +245,12 @@ async def _wanted_part(store: Store, checkpoint: Checkpoint, source: _Source, pr
 async def _check(source: _Source, choices: TopicChoices | None) -> None:
     """Verify the checkpoint's files. With `choices`, first make the checks with which a restore begins."""
     store = open_store(source.url)
-    checkpoint = await _choose(store, source)
     if choices is None:
+        checkpoint = await _choose(store, source)
         await schedules_to_restore(store, checkpoint, is_wanted=source.has_schedules, is_renamed=False)
     else:
         client = HttpClient.of_one_cluster(current())
+        checkpoint = await _choose(store, await _resumed(client, store, source, choices), choices.prefix)
         wanted = await _wanted_part(store, checkpoint, source, choices.prefix)
         await TopicRestore(client, store, wanted, choices).check()
         schemas_to_restore(client, wanted)
@@ -269,9 +277,8 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
     invocation = current()
     store = open_store(source.url)
     client = HttpClient.of_one_cluster(invocation)
-    if source.choice == CheckpointChoice() and not takes_over:
-        choice = await unfinished_choice(client, store, source.pattern, choices.prefix)
-        source = dataclasses.replace(source, choice=choice)
+    if not takes_over:
+        source = await _resumed(client, store, source, choices)
     # Listed before the choice, so that a checkpoint that is written meanwhile makes the cluster refuse a take-over.
     newest_number = max(await checkpoint_numbers(store), default=0) if takes_over else 0
     checkpoint = await _choose(store, source, choices.prefix)

@@ -95,7 +95,7 @@ def confirm_compaction(client: HttpClient, copies: Sequence[TopicCopy], choices:
 def _configs_of(copy: TopicCopy, choices: TopicChoices, metadata_version: int) -> dict[str, str]:
     """Return the settings with which a topic is created. They include the defaults that it had in its old cluster."""
     own = {**copy.configs, **choices.configs}
-    return {**copy.retention, **own, **waiting_flag(own, copy.retention["retention.ms"], metadata_version)}
+    return {**copy.retention, **waiting_flag(own, copy.retention["retention.ms"], metadata_version), **own}
 
 
 def _becomes_compacted(copy: TopicCopy, choices: TopicChoices) -> bool:

@@ -243,7 +243,8 @@ async def test_a_restore_changes_no_existing_topic_and_no_default_of_other_topic
     mistyped = await kraft(target, "restore", folder, "--prefix", "x", "-c", "retension.ms=1", code=1)
     assert "did you mean" in mistyped.err
     assert (target.node.image.topics, target.node.image.access.users) == (before.topics, before.access.users)
-    await kraft(target, "restore", folder, "--prefix", "old-")
+    await kraft(target, "restore", folder, "--prefix", "old-", "-c", "retention.waits=false")
+    assert target.node.image.topic("old-t").configs["retention.waits"] == "false"
     assert (await target.offsets(), target.node.image.access.users) == ({}, {})
     await target.http("DELETE", "/topics/t")
     assert "left out: log.retention.ms=86400000" in (await kraft(target, "restore", folder)).err

@@ -71,6 +71,8 @@ async def test_r5_a_restore_that_was_interrupted_is_read_only_and_goes_on(
         assert "again to resume it" in (await kraft(source, "restore", folder, code=5)).err
     await source.http("POST", "/topics/b/records", json={"value": {"type": "JSON", "data": 1}}, status=409)
     assert "resume with --checkpoint 2" in (await kraft(source, "restore", folder, "--checkpoint", 1, code=4)).err
+    assert "checkpoint 3 is incomplete" in (await kraft(source, "backup", folder, code=1)).err
+    assert "checkpoint 2 " in (await kraft(source, "restore", folder, "-r", 1, "--dry-run")).out
     await kraft(source, "restore", folder)
     assert [await source.read(name) for name in "ab"] == expected
     assert (source.node.image.topic("b").configs, (await source.offsets())["g", "b", 0][0]) == ({}, 9)
