@@ -1,7 +1,7 @@
 """Adds a topic that exists already to a queue, so that the default retention keeps its jobs until a worker comes.
 
-No setting changes here, because the topic may be an operator's. Instead, a warning names each protection that the topic
-lacks, and that it would have if the queue had created it.
+No setting of the topic changes here, because the topic may be an operator's. Instead, a warning names each protection
+that the topic lacks, and that it would have if the queue had created it.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ TIMEOUT_S: Final = 5.0
 ENLISTED_S: Final = 3600.0
 """How long a producer trusts that the queue reads a topic. Somebody may delete the queue."""
 RETRY_S: Final = 30.0
+START: Final = "share.auto.offset.reset"
 DENIED: Final = "can't add topic %s to queue %s, so retention keeps its jobs only if a worker has run: %s"
 
 
@@ -44,11 +45,13 @@ class FirstJobs:
     def is_due(self, group: str, topic: str) -> bool:
         return monotonic() >= self._due_s.get((group, topic), -math.inf)
 
-    async def enlist(self, session: Session, group: str, topic: str, wanted: Mapping[str, object]) -> None:
+    async def enlist(
+        self, session: Session, group: str, topic: str, wanted: Mapping[str, object], start: str | None = None
+    ) -> None:
         """Add the topic to the queue, after a job was stored there. A failure is not raised, because of that job."""
         self._due_s[group, topic] = monotonic() + RETRY_S
         try:
-            await enlist(session, group, topic, wanted)
+            await enlist(session, group, topic, wanted, start)
         except Refused as error:
             log.warning(DENIED, topic, group, error)
             self._due_s[group, topic] = math.inf
@@ -58,10 +61,16 @@ class FirstJobs:
             self._due_s[group, topic] = monotonic() + ENLISTED_S
 
 
-async def enlist(session: Session, group: str, topic: str, wanted: Mapping[str, object]) -> None:
-    """Add the topic to the queue, and warn as `warn_of_adoption` does. Raises KraftError."""
+async def enlist(
+    session: Session, group: str, topic: str, wanted: Mapping[str, object], start: str | None = None
+) -> None:
+    """Add the topic to the queue, and warn as `warn_of_adoption` does. Raises KraftError.
+
+    That fixes where the queue begins in the topic, so `start` must have the value of `START` that workers will declare.
+    """
     await warn_of_adoption(session, group, [topic], wanted)
-    await session.ask(CALLS.declare_share_group(group, {"topics": [topic]}), timeout_s=TIMEOUT_S)
+    configs = {} if start is None else {START: start}
+    await session.ask(CALLS.declare_share_group(group, {"topics": [topic], "configs": configs}), timeout_s=TIMEOUT_S)
 
 
 async def warn_of_adoption(session: Session, group: str, topics: Sequence[str], wanted: Mapping[str, object]) -> None:

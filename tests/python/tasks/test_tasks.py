@@ -120,6 +120,16 @@ def test_the_first_job_adds_an_existing_topic_to_its_queue_and_changes_no_settin
     assert [message.rpartition(" -c ")[2] for message in caplog.messages] == ([advice] if advice else [])
 
 
+@pytest.mark.ci
+def test_the_first_job_does_not_start_its_queue_before_the_declared_start(name, kraft_client):
+    kraft_client.create_topic(name, partitions=1)
+    kraft_client.send(name, "history", timestamp=int(time.time() - 7200) * 1000)
+    queue = Queue(name, configs={"share.auto.offset.reset": "by_duration:PT1H"})
+    queue.task(name="job")(lambda: None).enqueue()
+    counts = queue.drain()
+    assert (counts.accepted, counts.released, counts.rejected) == (1, 0, 0)
+
+
 def test_a_producer_that_may_not_add_its_topic_sends_and_warns_once(name, kraft_client, caplog, monkeypatch):
     async def deny(*_):
         raise Refused("no permission", 403, {})
