@@ -46,12 +46,15 @@ class CellTypes(NamedTuple):
     fields: dict[str, Kinds]
     others: Kinds
     """The types of a column that is not in `fields`. Without any, the schema has no place for such a column."""
+    optional: frozenset[str]
+    """The fields that a stored record may lack."""
 
 
 def cell_types(types: SchemaTypes) -> CellTypes:
     """Return the types that a CSV cell may take for each field of a schema."""
     fields: dict[str, Kinds] = {}
     others: Kinds = frozenset()
+    optional = set()
     for root in types.choices(types.root):
         if root.kind in ("record", "map") and root.item is not None:
             others |= _kinds_at(types, root.item)
@@ -59,9 +62,11 @@ def cell_types(types: SchemaTypes) -> CellTypes:
             kinds = _kinds_at(types, field.type)
             if field.is_optional and field.number is not None:  # in JSON Schema, nearly every property is optional
                 kinds |= {"absent"}
+            if field.is_optional:
+                optional.add(field.name)
             for name in (field.name, field.json_name or field.name):
                 fields[name] = fields.get(name, frozenset()) | kinds
-    return CellTypes(_kinds_at(types, types.root), fields, others)
+    return CellTypes(_kinds_at(types, types.root), fields, others, frozenset(optional))
 
 
 def _kinds_at(types: SchemaTypes, index: int) -> Kinds:

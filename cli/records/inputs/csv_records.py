@@ -126,6 +126,8 @@ class CsvRecords:
                 kinds = types.fields.get(name, types.others)
                 # In an export, an empty cell also stands for a field that the record lacks.
                 cell_or_gap = "" if is_export and not texts[name] else cell
+                if is_export and name in types.optional and "null" not in kinds:
+                    kinds |= {"absent"}
                 is_empty_text = name in quoted_empty or (has_marker and not is_export)
                 fields[name] = self._typed(number, name, cell_or_gap, kinds, is_empty_text=is_empty_text)
             fields = {name: content for name, content in fields.items() if content is not msgspec.UNSET}

@@ -79,6 +79,14 @@ def test_an_export_is_inert_and_its_import_restores_every_cell(read, is_exact):
         assert [cell for cell in cells if cell[:1] in tuple("=+-@\t\r") and cell[1:].strip("5, ")] == []
 
 
+def test_a_property_that_an_exported_record_lacks_does_not_become_an_empty_text(read):
+    values = [b'{"note": "a"}', b'{"note": ""}', b"{}"]
+    table = CsvTable(exact_cells=False, is_for_terminal=False, is_whole=False, has_byte_order_mark=False)
+    export = table.format(with_json_values(ConsumedRecords("t", 0, range(3), [5] * 3, [b"k"] * 3, values, [()] * 3)))
+    lines = read(export, {"properties": {"note": {"type": "string"}}}, "JSON", key_field="key")
+    assert [json.loads(line.value).get("note") for line in lines] == ["a", "", None]
+
+
 def test_a_row_with_only_an_empty_text_is_a_record(read):
     text = 'name\na\n""\n\nb\n'
     with_format = {"properties": {"name": {"type": ["string", "null"], "format": "uri-reference"}}}
