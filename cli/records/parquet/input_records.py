@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import dataclass
+from functools import reduce
 from itertools import compress, pairwise
 from typing import TYPE_CHECKING, Any, Final
 
@@ -22,6 +23,7 @@ from cli.records.parquet.avro_rows import avro_contents
 from cli.records.parquet.columns import column_of, schema_type_of
 from cli.records.parquet.input_file import InputFile
 from cli.records.parquet.json_rows import UnfitValueError, json_values, text_of
+from cli.records.parquet.raw_check import unchecked_id_text
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 from schemas.framing import KEY_HEADER, VALUE_HEADER, prefix_of
@@ -238,6 +240,7 @@ class ParquetInput:
         raws = columns[record_columns.RAW[part]]
         contents: list[bytes | None] = raws.to_pylist()
         if raws.null_count < len(raws) and self._options.check_raw is not None:
+            self._check_raw_ids(part, columns[record_columns.SCHEMA_ID[part]].filter(raws.is_valid()))
             for raw, own_headers in zip(contents, headers, strict=True):
                 if raw is not None:
                     self._options.check_raw(part, raw, own_headers)
@@ -258,6 +261,8 @@ class ParquetInput:
             option = _SCHEMA_OPTIONS[part]
             self._notice_once(f"The {part}s had a schema, and are now written as JSON. To encode them, add {option}.")
         fields = {record_columns.field_name(own): columns[own] for own in columns if own not in record_columns.NAMES}
+        if part == "value" and record_columns.RAW[part] not in self._file.type.names:
+            _check_filled([array, columns[record_columns.REST[part]], *fields.values()], is_typed)
         if part == "value" and (fields or name not in columns):
             if pc.and_(is_typed, array.is_valid()).true_count:
                 raise UnfitValueError(f"the value is in the column {name}: remove the column {next(iter(fields))}")
@@ -271,10 +276,24 @@ class ParquetInput:
         _remove_schema_header(part, headers, is_typed.to_pylist())
         return contents
 
+    def _check_raw_ids(self, part: str, schema_ids: pa.Array) -> None:
+        """Refuse raw bytes whose schema the export has known, unless the other rows get that id too (C5)."""
+        encoder = self._options.encoders.get(part)
+        for schema_id in schema_ids.drop_null().unique().to_pylist():
+            if encoder is None or schema_id != encoder.schema_id:
+                raise UnfitValueError(unchecked_id_text(part, schema_id))
+
     def _notice_once(self, text: str) -> None:
         if text not in self._noticed:
             self._noticed.add(text)
             self._notice(text)
+
+
+def _check_filled(arrays: list[pa.Array], rows: pa.Array) -> None:
+    """Refuse one of these rows that is null in all arrays. A schema's defaults would invent a value for it."""
+    if reduce(pc.and_, (array.is_null() for array in arrays), rows).true_count:
+        raw = record_columns.RAW["value"]
+        raise UnfitValueError(f"it has only nulls, as if its value was in {raw}: remove the row, or keep that column")
 
 
 def _milliseconds(array: pa.Array) -> list[int | None]:

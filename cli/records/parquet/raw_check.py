@@ -9,6 +9,13 @@ from cli.records.parquet.json_rows import UnfitValueError
 from schemas.framing import Frame, frame_of
 
 
+def unchecked_id_text(part: str, schema_id: int) -> str:
+    return (
+        f"the export has not decoded the {part}, whose schema id {schema_id} may mean another schema here. "
+        "--schema-ids keep writes its bytes unchanged"
+    )
+
+
 class RawCheck:
     def __init__(self, client: HttpClient, topic: str) -> None:
         self._decoders = Decoders(client)
@@ -20,10 +27,7 @@ class RawCheck:
         if frame is None or not isinstance(frame.schema, int):  # a GUID means the same schema everywhere
             return
         if self._may_decode(part, frame):
-            raise UnfitValueError(
-                f"the export has not decoded the {part}, whose schema id {frame.schema} may mean another schema here. "
-                "--schema-ids keep writes its bytes unchanged"
-            )
+            raise UnfitValueError(unchecked_id_text(part, frame.schema))
 
     def _may_decode(self, part: str, frame: Frame) -> bool:
         """Whether the payload decodes here, or this user lacks the permission to find that out."""

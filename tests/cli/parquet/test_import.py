@@ -212,6 +212,19 @@ def test_added_column_does_not_replace_a_value_that_is_no_record(site):
     assert "remove the column __index_level_0__" in site.load(site.topic(), file_of(table), code=1).err
 
 
+def test_raw_value_does_not_keep_an_id_that_only_the_export_has_known(site):
+    """C5"""
+    columns = {"_tombstone": [False], "_raw_value": [b"\0\0\x7f\0\0x"], "_value_schema_id": [0x7F0000], "id": [7]}
+    assert "may mean another schema here" in site.load(site.topic(), columns, code=1).err
+
+
+def test_row_whose_raw_value_was_dropped_does_not_become_a_record_of_defaults(site):
+    topic = site.topic()
+    site.register(f"{topic}-value", proto("message A { int32 id = 1; }"), "PROTOBUF")
+    ended = site.load(topic, {"_tombstone": [False, True, False], "id": [7, None, None]}, "--schema", code=1)
+    assert "row 3: it has only nulls" in ended.err
+
+
 def test_raw_value_whose_schema_the_user_may_not_read_is_refused(site, monkeypatch):
     """C5"""
     columns = {"_tombstone": [False], "_raw_value": [b"\0\0\x7f\0\0x"]}
