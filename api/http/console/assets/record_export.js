@@ -40,6 +40,8 @@ export async function openExport(view, partitions, records, signal) {
       {},
       `Save the ${count(records.length)} records of the list as lines of JSON, with their keys and values as they are stored.`,
     ),
+    records.some(({ key, value }) => key?.isDecoded || value?.isDecoded) &&
+      element("p", {}, "The file names no schemas. For another cluster, use kraft consume --format ndjson."),
     element("p", {}, `To export all ${isSearch ? "matches" : "records"} of this view, use the command line:`),
     command,
     authorityField(closing.signal),
