@@ -131,7 +131,7 @@ def test_declared_tasks_run_and_nothing_else(python, tmp_path):
 
         for topic in ("shop.default", "shop.slow"):
             kraft.create_topic(topic, partitions=1)
-        flaky_id = run(python, "enqueue.py", **setup).strip()
+        flaky_id = run(python, "enqueue.py", **setup).split()[-1]  # after the warning that no group is named
         work("shop.default", "-j", "4")
         assert signals("add") == ["READY", "RUNNING", 5]
         assert signals("greet") == ["READY", "RUNNING", "Zoë"]
