@@ -75,7 +75,7 @@ NOT_RUN = {"open", "client-config", "log dirs", "log verify", "log dump", "log e
 
 VOLATILE = re.compile(r"_ms$|_ago$|_per_s$|^samples$|^bytes_(in|out)$|_percent$|^memory_|^usable_bytes$|^cursor$")
 LIVENESS = re.compile(
-    r"leader|fenced|_sync|^is_under_|under_replicated|epoch$|^followers$|^coordinator|controller|^lag_offsets"
+    r"leader|fenced|_sync|^is_under_|under_replicated|^under_min|^offline_|epoch$|^followers$|^coordinator|controller|^lag_offsets"
 )
 """The fields that report the fault itself."""
 CLAIMS_LIVENESS = re.compile(r"'(leader|leader_id|controller_id)': \d|'is_(fenced|in_sync)'|Leader: \d|unfenced")
