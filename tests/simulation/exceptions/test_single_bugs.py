@@ -53,6 +53,11 @@ def test_l11_a_bug_in_the_reconciler_stops_the_node():
     assert outcome_of(Topics, "broker/reconciler.py", "self._reconcile(topic_id, partition)") == "stopped"
 
 
+@pytest.mark.long
+def test_l11_a_bug_while_the_first_dead_letter_gives_its_new_topic_a_leader_stops_the_node():
+    assert outcome_of(ShareConsumer, "broker/reconciler.py", "self._proofs.settle(replica.key)") == "stopped"
+
+
 def test_l11_a_bug_in_the_lock_of_the_registry_blocks_no_registration():
     assert outcome_of(Schemas, "broker/schemas/coordinator.py", "self._fair_lock.release()") == "reloaded"
 
