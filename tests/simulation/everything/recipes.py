@@ -358,10 +358,13 @@ class Recipes:
             await self._take_over()
 
     async def _take_over(self) -> None:
+        command = f"kraft restore {STORE} --take-over"
         for _ in range(TRIES_MAX):
-            finished = await self._advice.type(f"kraft restore {STORE} --take-over")
+            finished = await self._advice.type(command)
             if finished.is_done or "already" in finished.stderr:
                 return
+            if "old jobs of these queues" in finished.stderr:  # their workers keep running here (S37)
+                command += " --allow-expiry"
             await self._advice.until(self._cluster.is_ready, "all nodes ready")
         raise ViolationError("H3", f"the same command does not go on with a take-over: {finished.stderr}")
 
