@@ -4,6 +4,7 @@ The other promises are checked at every event (`watch.py`).
 """
 
 import itertools
+import re
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 FAULTS_S: Final = 12.0
 HEALED_WITHIN_S: Final = 30.0
 SETTLED_S: Final = 2.0
+_FROM_REDO_LOG: Final = re.compile(rf"{DISK}/{SET_ASIDE}/[^/-]+-redo(-\d+)?/")
+"""A partition's further runs of one minute go into the folders `TIME-redo-2`, `TIME-redo-3` and so on."""
 
 
 class Course(ABC):
@@ -57,7 +60,7 @@ class Course(ABC):
         for node_id, machine in self._cluster.machines.items():
             paths = [path for path in machine.disk.paths() if path.startswith(f"{DISK}/{SET_ASIDE}/")]
             if node_id in self._cluster.watch.unreadable:
-                paths = [path for path in paths if "-redo/" not in path]
+                paths = [path for path in paths if not _FROM_REDO_LOG.match(path)]
             if any(path.split("/")[-2] not in self._cluster.watch.doubted_folders for path in paths):
                 raise ViolationError("S21", f"no operator has erred, and node {node_id} has set aside {paths}")
 
