@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from unittest.mock import AsyncMock
 
 import pytest
 import pytest_asyncio
@@ -43,6 +44,7 @@ def batches_read(monkeypatch):
         return found
 
     monkeypatch.setattr(PartitionLog, "read", counting)
+    monkeypatch.setattr("broker.groups.lag.unread_records._search", AsyncMock())  # the watch of lags reads at any time
     return batches
 
 
