@@ -32,19 +32,26 @@ def process_identity(pid: int) -> ProcessIdentity | None:
         # A process whose main thread has ended looks like a zombie, but its other threads may still hold its sockets.
         if process.status() in (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD) and process.num_threads() <= 1:
             return None
-        started = _start_text(process.create_time(), boot_s=psutil.boot_time())
+        started = _start_ticks(pid) if IS_LINUX else _start_text(process.create_time())
         try:
             return ProcessIdentity(started, tuple(process.cmdline()))
         except psutil.ZombieProcess:
             return ProcessIdentity(started, ())
-    except (psutil.Error, ValueError):  # the latter for a negative pid
+    except (psutil.Error, FileNotFoundError, ProcessLookupError, ValueError):  # the last for a negative pid
         return None
 
 
-def _start_text(start_s: float, *, boot_s: float) -> str:
-    """Linux moves both times when the clock is set, so there the result is in ticks since the boot. macOS does not."""
-    if IS_LINUX:
-        return str(round((start_s - boot_s) * os.sysconf("SC_CLK_TCK")))
+def _start_ticks(pid: int) -> str:
+    """Return the start in ticks since the boot, which is field 22 of Linux's `stat`.
+
+    psutil adds the time of the boot, which moves with the clock, and which a /proc with `subset=pid` does not have.
+    """
+    after_name = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2]
+    return after_name.split()[19].decode()
+
+
+def _start_text(start_s: float) -> str:
+    """Format a start time of macOS, which does not move when the clock is set."""
     return "_".join(time.asctime(time.gmtime(start_s)).split())
 
 

@@ -21,6 +21,17 @@ def test_the_start_has_the_form_of_stored_pid_files_whatever_the_clock_says(monk
 
 
 @pytest.mark.ci
+def test_a_process_is_identified_where_proc_has_only_processes():
+    """systemd mounts such a /proc for `ProcSubset=pid`."""
+    launcher = ["env", "unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount", "sh", "-c"]
+    launcher += ['mount -t proc -o subset=pid proc /proc && exec "$@"', "sh"]
+    if subprocess.run([*launcher, "test", "!", "-e", "/proc/stat"], check=False).returncode:
+        pytest.skip("it needs a user who may make namespaces with unshare")
+    program = "from runtime.system.processes import process_identity; print(process_identity(1).arguments[1])"
+    assert subprocess.check_output([*launcher, sys.executable, "-c", program], text=True) == "-c\n"
+
+
+@pytest.mark.ci
 async def test_a_process_lives_until_its_last_thread_has_ended():
     program = """
 import ctypes, os, threading
