@@ -4,6 +4,7 @@ import datetime as dt
 import json
 import os
 import random
+import re
 import urllib.request
 
 import pytest
@@ -91,3 +92,14 @@ def test_a_trim_by_time_says_if_older_records_stay(kraft_client, topic, command)
         kraft_client.send(topic, Message("x", partition=0, timestamp=BEGAN_MS + 1000 * second))
     assert trim(2) == ""
     assert "partition 0 has older records from offset 2 on" in trim(4)
+
+
+@pytest.mark.parametrize(("seconds", "warned_offsets"), [((1, 5, 6), []), ((1, 5, 6, 2), ["3"])])
+def test_a_trim_within_a_batch_warns_only_of_records_that_stay(kraft_client, topic, command, seconds, warned_offsets):
+    times = [(BEGAN + dt.timedelta(seconds=second)).isoformat() for second in seconds]
+    entries = [
+        {"id": time, "partition_id": 0, "value": {"type": "STRING", "data": "x"}, "timestamp": time} for time in times
+    ]
+    kraft_client.api.produce_records_batch(topic, {"entries": entries})
+    said = command("topic", "trim", topic, "-o", f"@{BEGAN_MS + 3000}").err
+    assert re.findall(r"older records from offset (\d+) on", said) == warned_offsets
