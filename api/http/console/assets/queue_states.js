@@ -21,7 +21,7 @@ export function reasonsToWait(queue) {
   const isStuck = (one) => one.delayed_count + one.dying_count > 0;
   const reason = (state, isWarning, text) => ({ state, kind: isWarning ? "warning" : "", text });
   return [
-    queue.is_paused && reason("paused", true, "The queue hands out no jobs, while retention continues."),
+    queue.is_paused && reason("paused", true, "The queue hands out no jobs until it is resumed."),
     queue.lag === null && reason("unknown", true, "The leader of a partition does not respond."),
     queue.workers_count === 0 && reason("no worker", queue.lag !== 0, "Start a worker to run this queue's jobs."),
     queue.blocked_count > 0 &&

@@ -86,6 +86,7 @@ async def test_the_notice_of_a_pause_escapes_control_characters_in_the_name(node
     notices = health().notices
     assert (await nodes("POST", path, json={"data": [{"name": "share.paused", "value": "false"}]})).status == 204
     assert [notice for notice in notices if not notice.isprintable()] == []
+    assert r"queue 'red\x1b[31m\u202e' is paused: `kraft group resume GROUP` ends the pause" in notices
 
 
 @pytest.mark.sampled(1)
