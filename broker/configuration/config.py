@@ -27,7 +27,7 @@ from broker.configuration.declaration import HIDDEN
 from broker.configuration.from_kafka.config_providers import ConfigProviders, is_of_providers
 from broker.configuration.from_kafka.jaas import is_jaas
 from broker.configuration.from_kafka.prohibitions import is_only_reported, unmet_prohibitions, with_valid_values
-from broker.configuration.from_kafka.start_refusals import access_refusals
+from broker.configuration.from_kafka.start_refusals import start_refusals
 from broker.configuration.host_placeholders import with_host_name
 from broker.configuration.kafka_defaults import adapt_kafka_defaults
 from broker.configuration.listener_keys import LISTENER_KEYS, is_path, is_secret, listener_key
@@ -74,7 +74,7 @@ def load_config(
     config = assemble(values, topic_defaults, settings, warnings)
     hidden = {name for name, key in KEYS.items() if key.kind == HIDDEN}
     stated = {key: setting.value for key, setting in settings.items() if not (is_secret(key) or key in hidden)}
-    refusals = list(access_refusals(stated, warnings))
+    refusals = list(start_refusals(stated, warnings))
     for prohibition in unmet_prohibitions(settings | reported, config):
         (refusals if prohibition.is_protection else unmet).append(prohibition.text)
     config = replace(

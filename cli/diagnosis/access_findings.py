@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from broker.configuration.config_values import is_unprotected_url
-from broker.configuration.from_kafka.start_refusals import access_refusals
+from broker.configuration.from_kafka.start_refusals import start_refusals
 from cli.access import acl_words, quota
 from cli.client.http_client import HttpClient
 from cli.diagnosis.finding import Finding
@@ -52,7 +52,7 @@ def _listed(names: set[str]) -> str:
 
 def setting_findings(node_id: int, settings: Mapping[str, str]) -> Iterator[Finding]:
     """Yield the settings of a running node with which it would not start again. Only earlier releases have any."""
-    for text in access_refusals(settings, []):
+    for text in start_refusals(settings, []):
         yield Finding.of_text("settings", f"{text}; {NO_START}", node_id)
 
 

@@ -2,6 +2,9 @@
 
 A node does not start if it would ignore a *protection*: a setting of encryption, logins, permissions or policy that
 asks for more than the node gives. Other settings, such as limits, are only reported.
+
+`kraft doctor -b` knows of these only from a running node's report. So a protection that the previous release does not
+report belongs in `start_refusals.py`.
 """
 
 import re
@@ -12,7 +15,7 @@ from broker.configuration.address_limits import address_limits
 from broker.configuration.config_file import Setting, shown
 from broker.configuration.config_values import boolean, listener_protocols, split_list
 from broker.configuration.listener_keys import ListenerSettings, split_listener_key
-from broker.configuration.listener_tls import ClientAuth, tls_choice
+from broker.configuration.listener_tls import tls_choice
 from broker.configuration.node_config import NodeConfig
 from broker.configuration.tls_choice import PROTOCOLS, SUITES
 from metadata.access.file_access import STANDARD_AUTHORIZER
@@ -123,8 +126,6 @@ def unmet_prohibitions(settings: Mapping[str, Setting], config: NodeConfig) -> I
         yield _protection(settings["authorizer.class.name"], _java(consequence).reason)
     yield from _between_nodes(settings, config)
     has_https = any(at.tls for at in config.http_listeners)
-    if config.http_client_auth is ClientAuth.REQUIRED and not has_https:
-        yield _protection(settings["http.ssl.client.auth"], "only https:// can ask for it; change http.listeners")
     for own in (ListenerSettings(name, settings) for name in [*config.kafka_tls, *([""] if has_https else [])]):
         for key, reason in tls_choice(own).unmet:
             setting = own.own.get(key) or own.common[key]
