@@ -8,7 +8,8 @@ ordered queue with an urgent topic, a deduplication id, and the last run of a sc
 periodic tasks with their declared settings, and a long backlog of one key. The tenth adds Celery's tasks. The
 eleventh adds a partition with an accepted loss, and the position of the scrub. The twelfth adds a protected topic
 that deletes its finished jobs. The thirteenth has the same as the twelfth. The fourteenth adds settings of Kafka
-4.4, on a topic and on the cluster. The fifteenth has the same as the fourteenth.
+4.4, on a topic and on the cluster. The fifteenth has the same as the fourteenth. The sixteenth adds an exported
+folder.
 """
 
 import contextlib
@@ -42,7 +43,7 @@ from tests.waiting import wait_until
 pytestmark = pytest.mark.sampled(1, rest="regression")  # the latest format, so that the fast tests share one cluster
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
-FORMATS = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15)
+FORMATS = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16)
 LAST_FORMAT_IN_CI = pytest.param(FORMATS[-1], marks=pytest.mark.ci)
 NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {
     4: record_batches.Producer(2, 0, 117),
@@ -57,6 +58,7 @@ NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117))
     13: record_batches.Producer(171819001, 0, 117),
     14: record_batches.Producer(222126000, 0, 117),
     15: record_batches.Producer(523104002, 0, 117),
+    16: record_batches.Producer(897279001, 0, 117),
 }
 """Where the last producer of orders-0 stopped, by format."""
 
@@ -424,6 +426,19 @@ def test_a_job_behind_the_long_backlog_of_another_key_is_delivered(started, numb
 
         wait_until(has_all, "the first job of each key is delivered")
     assert sorted(offsets) == queue["ready"]
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("number", [*FORMATS[15:-1], LAST_FORMAT_IN_CI])
+def test_x1_an_exported_folder_continues_without_a_doubled_or_missing_record(started, number):
+    released = started(number)
+    export = released.manifest["export"]
+    folder = released.data.parent / export["folder"]
+    options = ("--drain", "--format", "ndjson", "--to", str(folder))
+    released.kraft("consume", export["topic"], "-g", export["group"], *options)
+    files = (folder / export["topic"]).glob("*.ndjson")
+    values = [json.loads(line)["value"] for file in files for line in file.read_text().splitlines()]
+    assert sorted(values) == sorted(f"row {row}" for row in range(export["records"]))
 
 
 @pytest.mark.long

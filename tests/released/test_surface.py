@@ -26,7 +26,7 @@ from tests.clusters import RealCluster
 from wire.messages import ApiKey
 from wire.messages.metadata import MetadataRequest
 
-SURFACE = json.loads(Path(__file__).with_name("surface-15.json").read_text(encoding="utf-8"))
+SURFACE = json.loads(Path(__file__).with_name("surface-16.json").read_text(encoding="utf-8"))
 """What the previous release offered. It includes what all earlier releases offered."""
 
 
@@ -80,6 +80,9 @@ async def test_every_metric_is_served(tmp_path):
         client = await RawClient.connect(cluster.nodes[0].listener.port)
         await client.ask(ApiKey.METADATA, MetadataRequest())
         client.close()
+        for route in ("lines", "webhook"):  # their metrics appear with the first refusal
+            async with cluster.client.post(cluster.url(f"/v3/clusters/-/topics/absent/{route}"), data=b"x") as refusal:
+                assert not refusal.ok
         async with cluster.client.get(cluster.url("/metrics")) as answer:
             served = set(re.findall(r"^# TYPE (\w+)", await answer.text(), flags=re.MULTILINE))
     assert set(SURFACE["metrics"]) - served == set()

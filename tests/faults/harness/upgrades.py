@@ -21,9 +21,10 @@ from tests.waiting import wait_until
 RELEASE_OF_VERSION_3 = "36f1a8e"
 RELEASE_OF_VERSION_5 = "5b8633d5"
 RELEASE_OF_VERSION_12 = "178bd1e0"
-LAST_RELEASE = "e1497606"
-"""0.14.0, the only release whose nodes may run beside nodes of this one."""
-LAST_METADATA_VERSION = 14
+RELEASE_OF_VERSION_14 = "e1497606"
+LAST_RELEASE = "91702e97"
+"""0.15.0, the only release whose nodes may run beside nodes of this one."""
+LAST_METADATA_VERSION = 15
 PROJECT = Path(__file__).resolve().parents[3]
 SNAPSHOT_ENTRIES = 100
 ENTRIES_KEPT = 1000

@@ -4,6 +4,7 @@ import asyncio
 import signal
 import subprocess
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -13,7 +14,7 @@ from tests.faults.conftest import Form
 from tests.faults.harness.clients.client import Client
 from tests.faults.harness.cluster import KRAFT, Node
 from tests.faults.harness.rolling_restarts import ask
-from tests.faults.harness.upgrades import Release
+from tests.faults.harness.upgrades import RELEASE_OF_VERSION_14, unpack
 from tests.waiting import wait_until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
@@ -76,7 +77,7 @@ def test_s35_acls_are_enforced_from_the_first_restart_to_the_last(form: Form, mo
 @pytest.mark.long
 @pytest.mark.suite("upgrades")
 def test_doctor_names_what_will_stop_working_before_a_node_is_restarted(
-    form: Form, older: Release, monkeypatch: pytest.MonkeyPatch
+    form: Form, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     settings = (
         "principal.builder.class=com.example.Principals",
@@ -85,7 +86,7 @@ def test_doctor_names_what_will_stop_working_before_a_node_is_restarted(
         "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
     )
     with monkeypatch.context() as of_older:
-        of_older.setenv("PYTHONPATH", older.path)
+        of_older.setenv("PYTHONPATH", unpack(RELEASE_OF_VERSION_14, tmp_path / "older"))
         cluster = form(1, *settings)
     deny = {"resource_type": "TOPIC", "resource_name": "t", "pattern_type": "LITERAL", "principal": "User:bob"}
     deny |= {"host": "localhost", "operation": "READ", "permission": "DENY"}

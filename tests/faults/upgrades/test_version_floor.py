@@ -114,7 +114,7 @@ def test_the_observer_of_a_quorum_whose_voters_are_not_in_the_log_takes_part_in_
     assert cluster.kraft("consume", "orders", "--from-beginning").split() == ["old"]
 
 
-def test_the_first_new_node_raises_a_cluster_of_the_last_release_that_has_an_older_version(
+def test_a_cluster_of_the_last_release_that_never_completed_an_upgrade_is_upgraded_node_by_node(
     stopped: FormOld, tmp_path: Path
 ):
     cluster = stopped(RELEASE_OF_VERSION_12, 3)
@@ -123,7 +123,7 @@ def test_the_first_new_node_raises_a_cluster_of_the_last_release_that_has_an_old
         node.environment = {"PYTHONPATH": last}
         node.start()
     cluster.wait_ready()
-    assert version_at(cluster[1]) == 12
+    assert version_at(cluster[1]) == 14
     for node in cluster.nodes.values():
         node.kill()
         node.environment = {}

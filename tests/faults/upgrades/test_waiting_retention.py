@@ -2,13 +2,14 @@
 
 import signal
 import subprocess
+from pathlib import Path
 
 import pytest
 
 from tests.faults.conftest import Form
 from tests.faults.harness.cluster import KRAFT, Node
 from tests.faults.harness.rolling_restarts import ask
-from tests.faults.harness.upgrades import Release
+from tests.faults.harness.upgrades import RELEASE_OF_VERSION_14, Release, unpack
 from tests.waiting import wait_until
 
 TOPICS = ("jobs", "limited", "plain")
@@ -16,10 +17,10 @@ TOPICS = ("jobs", "limited", "plain")
 
 @pytest.mark.regression
 def test_an_upgrade_and_a_rollback_keep_all_records_and_the_upgrade_names_idle_queues(
-    form: Form, older: Release, monkeypatch: pytest.MonkeyPatch
+    form: Form, older: Release, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ):
     with monkeypatch.context() as of_older:
-        of_older.setenv("PYTHONPATH", older.path)
+        of_older.setenv("PYTHONPATH", unpack(RELEASE_OF_VERSION_14, tmp_path / "first"))
         cluster = form(3, "log.retention.check.interval.ms=200")
         for topic in TOPICS:
             limit = ("-c", "retention.ms=30d") if topic == "limited" else ()
@@ -46,7 +47,7 @@ def test_an_upgrade_and_a_rollback_keep_all_records_and_the_upgrade_names_idle_q
         ask(node, "GET", "/topics/jobs/retention-preview?retention_ms=1")
         assert starts() == [0, 0, 0]
 
-    for environment in ({}, {"PYTHONPATH": older.path}, {}):
+    for environment in ({"PYTHONPATH": older.path}, {}, {"PYTHONPATH": older.path}, {}):
         for node in nodes:
             restart(node, environment)
         ask(nodes[0], "PUT", "/topics/jobs/configs/retention.waits", {"value": "true"}, status=(400, 404))
