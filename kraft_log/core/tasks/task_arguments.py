@@ -1,6 +1,7 @@
 """Converts a task's arguments to JSON and back, by the annotations of its function.
 
-Invariant: a worker with the same code gets arguments that equal those of the caller, or else `to_json` raises.
+Invariant: a worker with the same code gets arguments that equal those of the caller, or else `to_json` raises. A
+worker with other code drops no field, unless the task or a Pydantic model says so.
 """
 
 import contextlib
@@ -21,17 +22,23 @@ import msgspec
 from kraft_log.core.producing.rows import application_level
 from kraft_log.core.queues.handlers import signature_of
 from kraft_log.core.tasks.task_calls import bind_arguments
+from kraft_log.core.tasks.task_fields import remove_defaults, unknown_fields
 from kraft_log.records import real_type, unfrozen
 
 _CONVERSION_ERRORS: Final = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
 _NOT_FINITE: Final = "JSON can't store NaN or infinity: pass None or a text instead"
+_parse_outline: Final = msgspec.json.Decoder(float_hook=str).decode
+"""Parses JSON of which only the names matter. A `Decimal` may be too large for a float."""
 
 
 class Parameters:
     """The parameters of one task."""
 
-    def __init__(self, task_name: str, function: Callable[..., object]) -> None:
+    def __init__(self, task_name: str, function: Callable[..., object], ignore_fields: Sequence[str] = ()) -> None:
         """Raise TypeError if the function has a parameter whose argument can't be passed by name."""
+        if isinstance(ignore_fields, str) or not all(isinstance(name, str) for name in ignore_fields):
+            raise TypeError(f"ignore_fields must be a list such as ['Refund.reason'], not {ignore_fields!r}")
+        self._ignored_fields = frozenset(ignore_fields)
         self._task_name = task_name
         self._function = function
         self.signature = signature_of(function)
@@ -93,6 +100,7 @@ class Parameters:
             try:
                 stored[name] = msgspec.Raw(_encode(value))
                 _check_equal(value, decoders[name](stored[name]))
+                stored[name] = _without_defaults(stored[name], value, decoders[name])
             except _CONVERSION_ERRORS as error:
                 # The encoder writes such a number as null, so the error would name a null that the caller never passed.
                 raise self._unfitting(name, _NOT_FINITE if _has_non_finite_float(value) else error) from None
@@ -107,12 +115,41 @@ class Parameters:
         for name, content in kwargs.items():
             try:
                 values[name] = decoders[name](content)
+                self._check_fields(content, values[name])
             except _CONVERSION_ERRORS as error:
                 raise self._unfitting(name, error) from None
         return values
 
+    def _check_fields(self, content: msgspec.Raw, value: object) -> None:
+        """Raise ValueError if the value lacks a field of its JSON, which newer code may have added."""
+        if value is None or isinstance(value, str | int | float):
+            return
+        ignored = self._ignored_fields
+        dropped = unknown_fields(_parse_outline(content), value)
+        unknown = {field for field in dropped if field not in ignored and field.partition(".")[2] not in ignored}
+        if unknown:  # a model's serializer may write other names than those of its fields
+            unknown -= unknown_fields(_parse_outline(_encode(value)), value)
+        if unknown:
+            raise ValueError(
+                f"this worker has no field {', '.join(sorted(unknown))}: deploy the code that has it, or name a "
+                "removed field in the task's ignore_fields"
+            )
+
     def _unfitting(self, name: str, error: Exception | str) -> TypeError:
         return TypeError(f"the argument {name} of the task {self._task_name} does not fit: {error}")
+
+
+def _without_defaults(content: msgspec.Raw, value: object, decode: Callable[[Any], Any]) -> msgspec.Raw:
+    """Return the value's JSON without the fields that have a constant default, if the value still arrives equal."""
+    if value is None or isinstance(value, str | int | float):
+        return content
+    with contextlib.suppress(*_CONVERSION_ERRORS):  # such a field may be what selects the member of a union
+        document = msgspec.json.decode(content)
+        if remove_defaults(document, value):
+            shorter = msgspec.Raw(_encode(document))
+            _check_equal(value, decode(shorter))
+            return shorter
+    return content
 
 
 def _is_in_class(function: object) -> bool:
