@@ -2,7 +2,8 @@
 
 Invariants:
 - Only records that the application has finished are committed. Python can't tell a `break` from an exception that was
-  caught around the loop, so the records that a loop has left in hand are not finished.
+  caught around the loop, so the records that a loop has left in hand are not finished. No record
+  is committed from inside a call that still holds its output in memory (`gathering.py`).
 - No record is skipped. The instance moves its position past every record that it sends. So the member drops a polled
   record only if that position is given up too: when the instance or the partition is lost, or the coordinator has
   rewound the position. `instance.py` says what becomes of the records of a lost answer.
@@ -22,6 +23,7 @@ from kraft_log._durations import in_seconds
 from kraft_log.core.consuming.held_records import HeldRecords
 from kraft_log.core.consuming.instance import Instance
 from kraft_log.core.consuming.member_notices import Notices
+from kraft_log.core.producing.gathering import check_not_gathering, gathering_call
 from kraft_log.core.protocol.error_codes import (
     DAMAGED,
     INSTANCE_NOT_FOUND,
@@ -233,7 +235,7 @@ class ClientMember:
         now_s = monotonic()
         if now_s >= self._instance.confirmed_s + CONFIRMED_S or (holder is not None and now_s >= self._commit_due_s):
             return None
-        return self._held.advance() if os.getpid() == self._pid else None
+        return self._held.advance() if os.getpid() == self._pid and not gathering_call.get() else None
 
     async def take(
         self,
@@ -254,6 +256,8 @@ class ClientMember:
         `loop` is the iterator of the calling loop. Records that another loop has left in hand come again.
         """
         self._check_entered()
+        if self._auto_commit and not self._held.is_in_batch:
+            check_not_gathering()
         if self._holder is not None:
             self._put_back_abandoned()
         if loop is not self._loop:
@@ -354,6 +358,7 @@ class ClientMember:
     async def commit(self) -> bool:
         """Commit all records that the application has taken. Returns False if some of them will be delivered again."""
         self._check_entered()
+        check_not_gathering()
         if self._left.is_set() or self._held.is_in_batch:
             raise RuntimeError("commit a consumer inside its `with` block, and not inside an atomic batch")
         losses_count = self._held.losses_count
@@ -378,6 +383,7 @@ class ClientMember:
     def begin_batch(self) -> None:
         """Open an atomic batch. The member commits nothing by itself until `end_batch`."""
         self._held.check_not_interrupted()
+        check_not_gathering()
         if self._held.is_in_batch or not self._has_entered or self._left.is_set():
             raise RuntimeError("use atomic(commit=...) inside the consumer's `with` block, one batch at a time")
         self._put_back_abandoned()

@@ -18,6 +18,7 @@ from kraft_log.core.partitioner import partition_for_key
 from kraft_log.core.producing.bulk_send import BulkSend
 from kraft_log.core.producing.bundles import Bundles
 from kraft_log.core.producing.dispatcher import Dispatcher
+from kraft_log.core.producing.gathering import gathering
 from kraft_log.core.producing.partition_writer import REQUEST_BYTES_MAX, STALLED_S, PartitionWriter
 from kraft_log.core.producing.pending_writes import PendingWrite, Run, own_copy
 from kraft_log.core.producing.rows import check_topic, to_row
@@ -144,14 +145,15 @@ class Producer:
             raise TypeError(f"send_many would send each element of this {type(messages).__name__}: use send, or a list")
         bulk = BulkSend(self._session, partial(self.write_run, self._topic(name), schema=schema), schema=schema)
         try:
-            if isinstance(messages, AsyncIterable):
-                async for message in messages:
-                    if bulk.gather((message,)):
+            with gathering("send_many"):
+                if isinstance(messages, AsyncIterable):
+                    async for message in messages:
+                        if bulk.gather((message,)):
+                            await bulk.advance()
+                else:
+                    rest = iter(messages)
+                    while bulk.gather(rest):
                         await bulk.advance()
-            else:
-                rest = iter(messages)
-                while bulk.gather(rest):
-                    await bulk.advance()
         except Exception as error:
             # The error comes from the caller's iterable or from an invalid message. The messages before it are still
             # written.

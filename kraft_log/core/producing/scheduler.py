@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from kraft_log._durations import in_seconds
+from kraft_log.core.producing.gathering import gathering
 from kraft_log.core.producing.partition_writer import REQUEST_BYTES_MAX
 from kraft_log.core.producing.rows import application_level
 from kraft_log.core.producing.write_rules import SCHEDULES_MAX, ask_once, send_in_halves
@@ -56,8 +57,9 @@ async def schedule_many(
         stored.extend(_stored(topic, sent[0], receipt) for sent, receipt in zip(entries, answer["data"], strict=True))
 
     try:
-        for entries in _requests(messages, schema=schema):
-            await send_in_halves(entries, send)
+        with gathering("schedule_many"):
+            for entries in _requests(messages, schema=schema):
+                await send_in_halves(entries, send)
     except BaseException as error:
         # The error may also come from an invalid message, from the caller's iterable or from an interruption.
         in_doubt = tuple(range(written_count, written_count + doubtful_count))
