@@ -6,7 +6,6 @@ A queue is a topic, a task is a JSON record, and `run_after` makes a schedule. T
 """
 
 import datetime as dt
-import functools
 import inspect
 import json
 import sys
@@ -25,7 +24,7 @@ from django.utils import timezone
 
 from kraft_log._django_modules import declares_tasks
 from kraft_log.client import Client
-from kraft_log.core.queues.adoption import FirstJobs, log
+from kraft_log.core.queues.adoption import FirstJobs
 from kraft_log.core.queues.finished_jobs import resolve_delete_finished, settings_for
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.core.tasks.task_calls import TaskRecord
@@ -69,7 +68,7 @@ class KraftBackend(BaseTaskBackend):
     """Writes each task to the topic of its queue.
 
     `OPTIONS` has the arguments of `Client`, and four more: `topic_prefix` goes before the name of each queue, and
-    `group` is the workers' queue, to which the first task adds its topic, so that retention keeps the tasks.
+    `group` is the workers' queue, to which the first task adds its topic.
     `imports` lists the modules with tasks that a worker must import besides those of the installed applications.
     With `delete_finished`, or else `KRAFT_DELETE_FINISHED`, a worker makes its topics delete the finished tasks.
     """
@@ -143,21 +142,10 @@ class KraftBackend(BaseTaskBackend):
         return result
 
     def _enlist(self, topic: str) -> None:
-        """Add the topic to the workers' queue, or warn once that this backend does not know that queue."""
-        if not self.group:
-            _warn_of_missing_group(self.alias)
-        elif _first_jobs.is_due(self.group, topic):
-            wanted = settings_for(self.group) if self.delete_finished else {}
+        """Add the topic to the workers' queue, or else have it keep its tasks until a worker does that."""
+        if _first_jobs.is_due(self.group, topic):
+            wanted = settings_for(self.group) if self.group and self.delete_finished else {}
             run(_first_jobs.enlist(self.client._parts.session, self.group, topic, wanted))  # noqa: SLF001 - as in `Queue`
-
-
-@functools.cache
-def _warn_of_missing_group(alias: str) -> None:
-    log.warning(
-        "TASKS[%r] lacks the option group, so retention keeps its tasks only if a worker has run: set it to the -g of "
-        "kraft work",
-        alias,
-    )
 
 
 def declared_task(path: str) -> Task | None:

@@ -8,10 +8,11 @@ from cli.applying.wanted import DEFAULT, Settings
 from kraft_log.api_types import AlteredConfig, GroupConfigData, TopicConfigData
 from metadata.group_configs import SHARE_DECLARED, SHARE_PAUSED
 from metadata.remote.topic_rules import CLEANUP_POLICY
-from metadata.topic_configs import DELETION_PROTECTION, MIN_IN_SYNC, MIRROR_SOURCE
+from metadata.topic_configs import DELETION_PROTECTION, MIN_IN_SYNC, MIRROR_SOURCE, RETENTION_JOBS
 
 LEFT_ALONE: Final = {
     MIRROR_SOURCE: "only kraft mirror and kraft restore change it",
+    RETENTION_JOBS: "the producers of tasks set it",
     SHARE_PAUSED: "it would undo an operator's kraft group pause or kraft group resume",
     SHARE_DECLARED: "the queue's code stores it",
 }

@@ -9,7 +9,7 @@ from typing import Final
 from kraft_log._clock import monotonic
 from kraft_log.celery.application import TASK_TOPIC_SETTINGS, Application, start_thread, warn_once
 from kraft_log.client import Client
-from kraft_log.core.queues.adoption import DENIED, ENLISTED_S, RETRY_S, enlist, is_denial, warn_of_adoption
+from kraft_log.core.queues.adoption import ENLISTED_S, NOT_KEPT, RETRY_S, enlist, is_denial, warn_of_adoption
 from kraft_log.core.queues.finished_jobs import set_up_topic, settings_for
 from kraft_log.core.queues.handlers import log
 from kraft_log.core.runtimes.blocking_runtime import run
@@ -84,8 +84,9 @@ class Enlistment:
             try:
                 run(enlist(session, group, topic, wanted))
             except Exception as error:  # noqa: BLE001 - also a token function's
-                if is_denial(error):
-                    warn_once(DENIED, topic, group, str(error))
+                is_missing = isinstance(error, Refused) and error.status == 404
+                if isinstance(error, Refused) and not is_missing:
+                    warn_once(NOT_KEPT, topic, str(error))
                 else:
                     log.debug("can't add %s to group %s: %s", topic, group, error)
                     self._due_s[topic] = monotonic() + RETRY_S

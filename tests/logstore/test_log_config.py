@@ -20,6 +20,7 @@ READ_ELSEWHERE = {
     "min.insync.replicas",
     "remote.log.delete.on.disable",
     "retention.queue",
+    "retention.jobs",
     "schema.validation.payload",
     "unclean.leader.election.enable",
 }

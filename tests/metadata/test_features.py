@@ -19,6 +19,7 @@ RELEASED = {
     ),
     16: """
         COPIED_PRODUCERS
+        KEPT_JOBS
     """,
 }
 DECLARED = {name: version for name, version in vars(features).items() if name.isupper()}

@@ -100,7 +100,7 @@ def write(folder, files):
 
 
 @pytest.mark.parametrize("group", ["shop", None])
-def test_the_first_task_adds_its_topic_to_the_workers_queue_or_warns_once(python, tmp_path, group):
+def test_the_first_task_adds_its_topic_to_the_workers_queue_or_has_it_keep_its_jobs(python, tmp_path, group):
     write(tmp_path, FILES | {"settings.py": FILES["settings.py"] + f"OPTIONS['group'] = {group!r}"})
     code = (
         "import django, logging, sys; django.setup(); logging.basicConfig(stream=sys.stdout); "
@@ -109,7 +109,8 @@ def test_the_first_task_adds_its_topic_to_the_workers_queue_or_warns_once(python
     with cluster() as nodes, Client(nodes.http_servers) as kraft:
         kraft.create_topic("shop.default", partitions=1)
         setup = {"cwd": tmp_path, "KRAFT_BOOTSTRAP_SERVER": nodes.http_servers, "DJANGO_SETTINGS_MODULE": "settings"}
-        assert run(python, "-c", code, **setup).count("lacks the option group") == (group is None)
+        assert "WARNING" not in run(python, "-c", code, **setup)
+        assert kraft.api.get_topic_config("shop.default", "retention.jobs")["value"] == ("false" if group else "true")
         if group:
             assert [one["topic_name"] for one in kraft.api.get_share_group(group)["partitions"]] == ["shop.default"]
 

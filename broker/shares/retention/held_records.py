@@ -14,6 +14,7 @@ from broker.shares.retention.needs import Need, Reason
 from broker.steps import Pace
 from logstore.partition_log import PartitionLog
 from metadata.group_configs import is_paused
+from metadata.topic_configs import RETENTION_JOBS
 from wire.errors import RefusedError
 
 NOTICES_MAX: Final = 3
@@ -65,6 +66,12 @@ class HeldRecords:
         name = shlex.quote(hold.group_id[:NAME_SHOWN_MAX])
         size = in_mib(size_bytes) if size_bytes >= 2**20 else "records"
         place = f"topic {hold.topic.name} on node {self._node.broker_id}"
+        if hold.reason is Reason.NO_QUEUE:
+            command = f"kraft topic config {hold.topic.name} -c {RETENTION_JOBS}=false"
+            return (
+                f"{place} keeps {size} beyond the default retention, because it has jobs and no queue reads it: start "
+                f"its workers, or let the jobs expire with `{command}`"
+            )
         held = f"queue {name} keeps {size} of {place} beyond the default retention"
         if hold.reason is Reason.LETTERS:
             return (

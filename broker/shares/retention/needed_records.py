@@ -22,10 +22,11 @@ from broker.health.conditions import Condition, Finding
 from broker.replication.replica import Replica
 from broker.shares.context import ShareContext
 from broker.shares.retention.held_records import HeldRecords
-from broker.shares.retention.needs import ListNeeds, Need, NeedsOfQueues
+from broker.shares.retention.needs import ListNeeds, Need, NeedsOfQueues, Reason
 from broker.steps import Pace, gather, runs
 from logstore.partition_log import PartitionLog
 from metadata.image import Image
+from metadata.topic_configs import RETENTION_JOBS
 from wire.errors import RefusedError
 
 POLL_INTERVAL_S: Final = 1.0
@@ -129,6 +130,11 @@ class NeededRecords:
             for partition, need in await self._ask_coordinators(list(by_partition)):
                 log = by_partition[partition]
                 lowest[log] = min(need, lowest.get(log, need))
+            image = self._context.node.image
+            for log in some_logs:
+                # Each queue has a need in all partitions of its topics, even if it has finished every job.
+                if log not in lowest and _has_jobs(log, image):
+                    lowest[log] = Need(0, group_id="", reason=Reason.NO_QUEUE, has_workers=False)
         return lowest
 
     async def _ask_coordinators(self, partitions: list[SharedPartition]) -> list[tuple[SharedPartition, Need]]:
@@ -162,6 +168,11 @@ class NeededRecords:
             f"need: bring back or repair {OFFSETS_TOPIC}, or give a topic without jobs its own retention.ms"
         )
         return [Finding(Condition.RETENTION_WAITS, text)]
+
+
+def _has_jobs(log: PartitionLog, image: Image) -> bool:
+    topic = image.topics.get(log.topic_id)
+    return topic is not None and topic.configs.get(RETENTION_JOBS) == "true"
 
 
 def _is_being_taken_over(replica: Replica, image: Image) -> bool:

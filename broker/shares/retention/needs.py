@@ -39,6 +39,8 @@ class Reason(IntEnum):
     """The queue has not finished the job at the offset."""
     LETTERS = 1
     """A dead letter waits. The record at the offset is that letter, or a job of which the letter has no copy."""
+    NO_QUEUE = 2
+    """The topic has `retention.jobs`, and no queue reads it. No coordinator sends this reason."""
 
 
 class Need(NamedTuple):

@@ -1192,6 +1192,15 @@ class Routes:
         )
 
     @route
+    def keep_topic_jobs(self, topic: str) -> Call[None]:
+        """Keep a topic's records from the default retention while no queue reads the topic.
+
+        This sets `retention.jobs=true`, unless the topic has its own value. Producers of tasks send it by
+        themselves.
+        """
+        return build(f"POST /v3/clusters/-/topics/{segment(topic)}/jobs:keep", shapes=())
+
+    @route
     def list_acls(
         self,
         *,

@@ -1,7 +1,8 @@
 """Adds a topic that exists already to a queue, so that the default retention keeps its jobs until a worker comes.
 
-No setting of the topic changes here, because the topic may be an operator's. Instead, a warning names each protection
-that the topic lacks, and that it would have if the queue had created it.
+A producer that does not know the queue, or may not change it, tells the cluster that the topic has jobs. No other
+setting of the topic changes here, because the topic may be an operator's. Instead, a warning names each protection that
+the topic lacks, and that it would have if the queue had created it.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ ENLISTED_S: Final = 3600.0
 """How long a producer trusts that the queue reads a topic. Somebody may delete the queue."""
 RETRY_S: Final = 30.0
 START: Final = "share.auto.offset.reset"
-DENIED: Final = "can't add topic %s to queue %s, so retention keeps its jobs only if a worker has run: %s"
+NOT_KEPT: Final = "retention keeps the jobs of topic %s only if a worker has run: %s"
 
 
 def is_denial(error: Exception) -> bool:
@@ -40,37 +41,45 @@ class FirstJobs:
     """Remembers which topics a producer has added to their queues."""
 
     def __init__(self) -> None:
-        self._due_s: dict[tuple[str, str], float] = {}
+        self._due_s: dict[tuple[str | None, str], float] = {}
 
-    def is_due(self, group: str, topic: str) -> bool:
+    def is_due(self, group: str | None, topic: str) -> bool:
         return monotonic() >= self._due_s.get((group, topic), -math.inf)
 
     async def enlist(
-        self, session: Session, group: str, topic: str, wanted: Mapping[str, object], start: str | None = None
+        self, session: Session, group: str | None, topic: str, wanted: Mapping[str, object], start: str | None = None
     ) -> None:
         """Add the topic to the queue, after a job was stored there. A failure is not raised, because of that job."""
         self._due_s[group, topic] = monotonic() + RETRY_S
         try:
             await enlist(session, group, topic, wanted, start)
         except Refused as error:
-            log.warning(DENIED, topic, group, error)
-            self._due_s[group, topic] = math.inf
+            log.warning(NOT_KEPT, topic, error)
         except KraftError as error:
             log.debug("can't add %s to queue %s yet: %s", topic, group, error)
-        else:
-            self._due_s[group, topic] = monotonic() + ENLISTED_S
+            return
+        self._due_s[group, topic] = monotonic() + ENLISTED_S
 
 
 async def enlist(
-    session: Session, group: str, topic: str, wanted: Mapping[str, object], start: str | None = None
+    session: Session, group: str | None, topic: str, wanted: Mapping[str, object], start: str | None = None
 ) -> None:
     """Add the topic to the queue, and warn as `warn_of_adoption` does. Raises KraftError.
 
     That fixes where the queue begins in the topic, so `start` must have the value of `START` that workers will declare.
+    Without a `group`, or if the cluster refuses, the topic keeps its jobs until a worker adds it to a queue.
     """
-    await warn_of_adoption(session, group, [topic], wanted)
-    configs = {} if start is None else {START: start}
-    await session.ask(CALLS.declare_share_group(group, {"topics": [topic], "configs": configs}), timeout_s=TIMEOUT_S)
+    if group:
+        await warn_of_adoption(session, group, [topic], wanted)
+        configs = {} if start is None else {START: start}
+        call = CALLS.declare_share_group(group, {"topics": [topic], "configs": configs})
+        try:
+            await session.ask(call, timeout_s=TIMEOUT_S)
+        except Refused as error:
+            log.debug("can't add %s to queue %s: %s", topic, group, error)
+        else:
+            return
+    await session.ask(CALLS.keep_topic_jobs(topic), timeout_s=TIMEOUT_S)
 
 
 async def warn_of_adoption(session: Session, group: str, topics: Sequence[str], wanted: Mapping[str, object]) -> None:

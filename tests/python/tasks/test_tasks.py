@@ -130,7 +130,7 @@ def test_the_first_job_does_not_start_its_queue_before_the_declared_start(name, 
     assert (counts.accepted, counts.released, counts.rejected) == (1, 0, 0)
 
 
-def test_a_producer_that_may_not_add_its_topic_sends_and_warns_once(name, kraft_client, caplog, monkeypatch):
+def test_a_producer_whose_jobs_cannot_be_kept_sends_and_warns_once(name, kraft_client, caplog, monkeypatch):
     async def deny(*_):
         raise Refused("no permission", 403, {})
 
@@ -140,7 +140,7 @@ def test_a_producer_that_may_not_add_its_topic_sends_and_warns_once(name, kraft_
     task.enqueue()
     task.enqueue()
     assert len(list(kraft_client.read(name))) == 2
-    assert [f"can't add topic {name} to queue {name}" in message for message in caplog.messages] == [True]
+    assert [f"jobs of topic {name} only if a worker has run" in message for message in caplog.messages] == [True]
 
 
 def test_only_a_declaration_creates_and_cancels_periodic_tasks(name, kraft_client, caplog):

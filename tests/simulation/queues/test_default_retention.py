@@ -124,6 +124,23 @@ def test_the_slowest_queue_holds_its_topic_and_a_notice_says_what_ends_that(opti
 
 
 @scenario()
+async def test_s37_a_topic_with_jobs_keeps_them_until_a_queue_has_finished_them(site):
+    for topic in ("jobs", "abandoned", "plain"):
+        await site.create(topic, 2)
+    for topic in ("jobs", "abandoned"):
+        await site.must("POST", f"/topics/{topic}/jobs:keep")
+    await site.wait()
+    assert [await site.start_of(topic) for topic in ("jobs", "abandoned", "plain")] == [0, 0, 2]
+
+    await site.work("q", "accept")
+    (notice,) = (text for text in site.texts("retention_waits") if "topic abandoned" in text)
+    await site.run(notice.partition("`kraft ")[2].removesuffix("`"))
+    await site.must("POST", "/topics/abandoned/jobs:keep")  # a producer does not overrule the operator
+    await site.wait()
+    assert [await site.start_of(topic) for topic in ("jobs", "abandoned")] == [1, 2]
+
+
+@scenario()
 async def test_a_waiting_dead_letter_stays_in_an_operators_topic_and_its_job_does_not(site):
     await site.run("topic create dlq.q -p 1 -c segment.bytes=14 -c errors.deadletterqueue.group.enable=true")
     await site.create("jobs", 3)

@@ -82,6 +82,7 @@ SETTINGS_WITHOUT_STATE = {
     "remote.log.copy.disable": _ONLY_COPIES,
     "remote.log.delete.on.disable": "it only confirms the end of tiered storage, which the tests of tiering cover",
     "retention.bytes": _RETENTION,
+    "retention.jobs": _RETENTION,
     "retention.ms": _RETENTION,
     "retention.waits": _RETENTION,
     "segment.jitter.ms": _ONLY_FILES,

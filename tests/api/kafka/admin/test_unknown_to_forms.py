@@ -26,6 +26,7 @@ GUARDED = {
     "errors.deadletterqueue.group.enable": "true",
     "mirror.source": "another-cluster",
     "remote.storage.enable": "false",
+    "retention.jobs": "true",
     "retention.queue": "workers",
     "retention.waits": "true",
     "schema.validation.payload": "true",
