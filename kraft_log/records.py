@@ -7,7 +7,7 @@ import json
 import re
 from collections import deque
 from collections.abc import Mapping  # noqa: TC003 - inspect.signature(Message) evaluates the annotations
-from typing import Any, Final, NamedTuple, TypeVar, overload
+from typing import Any, Final, Literal, NamedTuple, TypeAlias, TypeVar, overload
 
 import msgspec
 from msgspec import Struct, field
@@ -156,6 +156,33 @@ class Job(Record, gc=False, kw_only=True):
 
     A long job can then save its progress, and raise `Retry(delay_s=0, uses_delivery=False)`.
     """
+    is_cancelled: bool = False
+    """Whether someone has cancelled the running job. The handler should then give up by raising an exception.
+
+    The job gets no further delivery. If the handler returns, the job is accepted.
+    """
+
+
+class JobStatus(Struct, frozen=True):
+    """What the cluster knows about the job that a reference names."""
+
+    state: Literal["scheduled", "waiting", "running", "delayed", "dead", "finished", "gone", "unknown"]
+    """A `scheduled` job is not due yet, and a `delayed` job waits for its retry. The record of a `gone` job is deleted.
+
+    `unknown` means that the cluster can't tell, for the reason in `note`.
+    """
+    delivery_count: int | None = None
+    """How often an unfinished or dead job has been delivered."""
+    error: str | None = None
+    """The last error of an unfinished or dead job, if the client may read the queue's dead letters."""
+    is_cancelled: bool = False
+    """Whether the job was cancelled. A partition remembers that for its last 100 cancelled jobs that have ended."""
+    note: str | None = None
+    """What the job waits for besides a free worker, or what its state means."""
+
+
+CancelOutcome: TypeAlias = Literal["cancelled", "requested", "finished", "dead", "gone", "unknown"]
+"""What a cancel has done. The last four are the states of a job that it has left alone."""
 
 
 class JobCounts(NamedTuple):
