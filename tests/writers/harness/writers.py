@@ -317,6 +317,7 @@ ROUTES_WITHOUT_WRITER = {
     "createProducer": _NO_RECORD,
     "declareKraftShareGroup": _NO_RECORD,
     "encodeKraftRecords": _NO_RECORD,
+    "keepKraftTopicJobs": _NO_RECORD,
     "updateKafkaGroupConfig": _NO_RECORD,
     "updateKafkaGroupConfigBatch": _NO_RECORD,
     "updateKraftNamedGroupConfigs": _NO_RECORD,
