@@ -9,7 +9,7 @@ import asyncio
 from broker.access.audit import REQUESTER
 from broker.node import Node
 from metadata.answers import AdminAnswer
-from metadata.requests import AdminRequest
+from metadata.requests import AdminRequest, AlterGroupConfigsRequest
 from runtime.background.slots import Claim
 from runtime.background.work_queue import Admission, Flow
 from wire.errors import ErrorCode, RefusedError
@@ -24,6 +24,10 @@ async def admin_for_client(
     if (client := REQUESTER.get()) is not None:
         flow = flow._replace(address=client.host, principal=client.principal)
     deadline_s = loop.time() + timeout_s
+    if isinstance(request, AlterGroupConfigsRequest):
+        from broker.shares.admin.letter_topic_changes import check_letter_topic_change  # noqa: PLC0415 - rarely needed
+
+        await check_letter_topic_change(node.shares.context, request, timeout_s / 2)
     with Claim(node.load.admin_slots, flow) as claim:
         fails_soon = fail_fast and node.is_controller_unreachable  # the client should ask another node (L6)
         if not fails_soon and await claim.take(timeout_s / 2) is not Admission.BEGIN:

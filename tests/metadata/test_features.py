@@ -20,6 +20,9 @@ RELEASED = {
     16: """
         COPIED_PRODUCERS
         KEPT_JOBS
+        GUARDED_LETTER_TOPICS
+        MIRRORED_QUEUES
+        DELETED_POSITIONS
     """,
 }
 DECLARED = {name: version for name, version in vars(features).items() if name.isupper()}

@@ -22,7 +22,7 @@ from broker.health.conditions import Condition, Finding
 from broker.replication.replica import Replica
 from broker.shares.context import ShareContext
 from broker.shares.retention.held_records import HeldRecords
-from broker.shares.retention.needs import ListNeeds, Need, NeedsOfQueues, Reason
+from broker.shares.retention.needs import HasWaitingLetters, ListNeeds, Need, NeedsOfQueues, Reason
 from broker.steps import Pace, gather, runs
 from logstore.partition_log import PartitionLog
 from metadata.image import Image
@@ -56,7 +56,9 @@ class NeededRecords:
         self._failing_since_s: float | None = None
         self._is_known = False
         """Whether the last question was about any log, and got all responses."""
-        context.calls.incoming.serve(ListNeeds, NeedsOfQueues(context).list_needs)
+        needs = NeedsOfQueues(context)
+        context.calls.incoming.serve(ListNeeds, needs.list_needs)
+        context.calls.incoming.serve(HasWaitingLetters, needs.has_waiting_letters, is_for_client=True)
 
     async def run(self) -> None:
         node = self._context.node

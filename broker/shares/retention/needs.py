@@ -65,6 +65,13 @@ class ListNeeds(BrokerCall[Needs], frozen=True):
     partitions: list[SharedPartition]
 
 
+class HasWaitingLetters(BrokerCall[bool], frozen=True):
+    """Asks a queue's coordinator whether its dead letters wait in this topic. It needs metadata version 16."""
+
+    group_id: str
+    topic_id: UUID
+
+
 class _Search(NamedTuple):
     """How far a partition of a dead-letter topic has been searched for a group. A cleared letter never waits again."""
 
@@ -73,10 +80,12 @@ class _Search(NamedTuple):
     offset: int = 0
     letter: FoundLetter | None = None
     """The needed letter at `offset`, if the search has found one."""
+    is_at_end: bool = False
+    """Whether the latest attempt has read to the end of the partition."""
 
 
 class NeedsOfQueues:
-    """Serves `ListNeeds`. Used on the node's loop."""
+    """Serves `ListNeeds` and `HasWaitingLetters`. Used on the node's loop."""
 
     def __init__(self, context: ShareContext) -> None:
         self._context = context
@@ -110,8 +119,35 @@ class NeedsOfQueues:
             self._searches.setdefault(group, {})[partition] = search
         return Needs([shard.replica.partition for shard in shards], list(lowest.items()))
 
-    async def _search(self, group: "ShareGroup", partition: SharedPartition, deadline_s: float) -> _Search:
-        """Continue the search for the group's first needed letter, until it is found or the time is over."""
+    async def has_waiting_letters(self, call: HasWaitingLetters) -> bool:
+        """Raises RefusedError or OutcomeUnknownError if that is unknown. The next call then continues the search."""
+        node = self._context.node
+        shard = self._context.groups.shard(call.group_id)
+        group = shard.core.shares.groups.get(call.group_id)
+        topic = node.image.topics.get(call.topic_id)
+        searches = {}
+        if group is not None and topic is not None and any(state.dead_count for state in _states_of(group)):
+            deadline_s = node.loop.time() + SEARCH_S
+            for index in range(len(topic.partitions)):
+                partition = SharedPartition(topic.topic_id, index)
+                searches[partition] = await self._search(group, partition, deadline_s, rereads=True)
+        await _confirm(shard)
+        if group is None or topic is None:
+            return False
+        self._searches.setdefault(group, {}).update(searches)
+        if any(search.letter is not None for search in searches.values()):
+            return True
+        if not all(search.is_at_end for search in searches.values()):
+            raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "that topic is offline, or is still being searched")
+        return False
+
+    async def _search(
+        self, group: "ShareGroup", partition: SharedPartition, deadline_s: float, *, rereads: bool = False
+    ) -> _Search:
+        """Continue the search for the group's first needed letter, until it is found or the time is over.
+
+        With `rereads`, a letter that was found earlier is read again, because a trim may have deleted it.
+        """
         node = self._context.node
         image = node.image
         state = image.partition(*partition)
@@ -122,17 +158,18 @@ class NeedsOfQueues:
         search = self._searches.get(group, {}).get(partition)
         if search is None or search.history != history:
             search = _Search(history)
-        if search.letter is not None and any(_needed_letters(group, [search.letter], image.topic_ids)):
+        if search.letter is not None and not rereads and any(_needed_letters(group, [search.letter], image.topic_ids)):
             return search
-        search = search._replace(letter=None)
+        search = search._replace(letter=None, is_at_end=False)
         leader = image.leader_of(image.topics[partition.topic_id], partition.partition)
         with suppress(RefusedError, OutcomeUnknownError):
             while leader is not None and node.loop.time() < deadline_s:
                 read = ReadDeadLetters(group.group_id, partition, search.offset, None)
                 page = await self._context.ask_leader(leader.broker_id, read, PAGE_S)
                 needed = next(_needed_letters(group, page.letters, node.image.topic_ids), None)
-                search = _Search(history, page.next_offset if needed is None else needed.offset, needed)
-                if needed is not None or search.offset >= page.end_offset:
+                offset = page.next_offset if needed is None else needed.offset
+                search = _Search(history, offset, needed, is_at_end=offset >= page.end_offset)
+                if needed is not None or search.is_at_end:
                     break
                 await asyncio.sleep(0)
         return search

@@ -160,6 +160,30 @@ async def test_a_waiting_dead_letter_stays_in_an_operators_topic_and_its_job_doe
     assert [await site.start_of(topic) for topic in ("jobs", "dlq.q")] == [5, 3]
 
 
+@scenario()
+async def test_s37_a_queue_keeps_its_dead_letter_topic_while_letters_wait_there(site):
+    name = "errors.deadletterqueue.topic.name"
+    await site.run("topic create dlq.new -p 2 -c errors.deadletterqueue.group.enable=true")
+    await site.create("jobs", 3)
+
+    async def fail_and_refuse(topic, changes):
+        await site.work("q", "reject")
+        await site.wait(0.3)
+        for change in changes:
+            finished = await site.cluster.kraft("group", "config", "q", "-y", *change.split())
+            assert finished.exit_code != 0, change
+            assert f"dead letters of queue q wait in {topic}" in str(finished)
+
+    await fail_and_refuse("dlq.q", [f"-c {name}=dlq.new", f"-c {name}="])
+    await site.run(f"group config q -y -c {name}=dlq.q")  # the same topic as its preset
+    await site.run(f"group config q -y -d {name}")
+    await site.run("group retry q --discard -y")
+    await site.run(f"group config q -y -c {name}=dlq.new")
+    await fail_and_refuse("dlq.new", [f"-d {name}"])
+    await site.run("topic trim dlq.new -o end -y")  # a letter that is gone holds nothing up
+    await site.run(f"group config q -y -d {name}")
+
+
 @pytest.mark.ci
 @scenario()
 async def test_a_job_that_is_retried_during_a_question_stays(site):
