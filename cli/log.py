@@ -273,6 +273,7 @@ def export(*, target: str, from_offset: int, open_transactions: bool, **choice: 
     \b
       kraft log export orders --set-aside | kraft produce orders --input ndjson
 
+    The lines name no schemas, so records that have one need --schema-ids keep, in the cluster that wrote them.
     Markers and aborted records are left out. A record that several folders have at the same offset is printed once.
     Exit code 1 means that damaged bytes were skipped.
     """  # noqa: D301 - click's mark for "keep these lines"

@@ -4,7 +4,8 @@ An id in a record means a schema only in its own registry. So the export labels 
 a fingerprint of that schema's types, and the import compares the label with the schema that has this id in the target.
 A GUID needs no label, because it is a hash of its schema.
 
-Invariant (C5): a labelled record is written only with an id whose schema has the same types, unless the user says so.
+Invariant (C5): an exported record is written only with an id whose schema has the same types, unless the user says so.
+So the ids in exports without labels, such as those of the console, of a stream or of kcat, are refused.
 """
 
 import hashlib

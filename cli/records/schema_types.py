@@ -10,3 +10,10 @@ from schemas.value_types import SchemaTypes
 def fetch_types(client: HttpClient, topic: str, schema: SchemaKey) -> SchemaTypes:
     """Return the types of a schema that records of `topic` use. Raise RequestFailure, with 404 for an unknown id."""
     return msgspec.convert(client.api.get_record_schema_types(topic, str(schema)), SchemaTypes)
+
+
+def schema_type_of(types: SchemaTypes) -> str:
+    """Return `AVRO`, `PROTOBUF` or `JSON`."""
+    if types.messages:
+        return "PROTOBUF"
+    return "AVRO" if types.types[types.root].stored else "JSON"

@@ -188,6 +188,7 @@ async def test_the_list_is_saved_in_the_order_of_its_partitions_whatever_the_tim
     saved = await (await saving.value).path()
     lines = [json.loads(line) for line in saved.read_text().splitlines()]
     assert [(line["partition_id"], line["offset"]) for line in lines] == [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1)]
+    assert {line["partitions_count"] for line in lines} == {2}
     create(cluster, "states-copy", partitions=2)
     assert "Wrote 5 records" in produce_from(cluster, "states-copy", saved)
     with cluster[1].client() as client:

@@ -102,7 +102,8 @@ async def test_numbers_in_binary_are_not_taken_for_schema_ids(kraft, produce, so
         source, "\n".join(json.dumps({"key": binary(number.to_bytes(8)), "value": "v"}) for number in numbers)
     )
     export = await kraft(source, *EXPORT)
-    assert "_schema" not in export.out
+    assert {document.get("key_schema") for document in documents(export.out)} == {None}
+    await produce(source, export.out)
     assert export.err.count("no more are looked up") == 1
 
 
@@ -127,6 +128,29 @@ async def test_a_schema_whose_types_are_not_served_is_named_as_unchecked(kraft, 
     export = await kraft(source, *EXPORT)
     assert (documents(export.out)[0]["value_schema"], "can't check schema 1" in export.err) == ({"id": 1}, True)
     assert "export it again" in (await produce(source, export.out, code=1)).err
+
+
+@pytest.mark.long
+async def test_ids_in_lines_without_labels_are_refused_until_they_are_kept(kraft, produce, source, target):
+    await source.register("payments-value", PAYMENT)
+    await produce(source, '{"value":{"cents":250,"account":7}}\n{"value":{"cents":1,"account":2}}', "--schema")
+    lines = []
+    for document in documents((await kraft(source, *EXPORT)).out):
+        del document["value_schema"]
+        lines.append(document)  # as the console saves it, once as base64 and once as text
+    data = lines[0]["value"]["base64"]
+    lines.append({"timestamp_type": "CREATE_TIME", "value": {"type": "BINARY", "data": data}})
+    lines.append({"key": None, "payload": lines[1]["value"]})
+    lines.append({"offset": 0, "value": "\2\4", "headers": [{"name": "__value_schema_id", "value": "\0\0\0\0\1"}]})
+    for is_known in (False, True):
+        if is_known:
+            await target.register("users-value", USER)
+        for line in lines:
+            assert "add --schema-ids keep" in (await produce(target, json.dumps(line), code=4)).err
+    assert (await kraft(target, *EXPORT)).out == ""
+    await produce(target, "\n".join(map(json.dumps, lines)), "--schema-ids", "keep")
+    await produce(target, json.dumps({"offset": 0, "key": binary(b"\0" + b"\x11" * 15), "value": "a UUID as key"}))
+    assert len(documents((await kraft(target, *EXPORT)).out)) == len(lines) + 1
 
 
 def test_fingerprints_in_exported_files_stay_valid():

@@ -14,6 +14,7 @@ from __future__ import annotations
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
@@ -400,6 +401,7 @@ class TopicConsumer:
         self._ahead_since_s.pop(partition, None)
         self._has_read.update([partition] if records else [])
         records = records[bisect_left(offsets, wanted.start) : bisect_left(offsets, wanted.stop)]
+        records = replace(records, partitions_count=self._partitions_count)
         spans = self._positions.spans
         return records if spans is None else records.within(spans.times)
 

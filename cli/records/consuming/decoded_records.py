@@ -41,6 +41,7 @@ class DecodedRecords:
                     continue
                 if data["type"] not in _STORED_TYPES:
                     decoded[part, index] = JsonBytes(msgspec.json.encode(data["data"]))
+                    decoded[part, index].schema_id = data.get("schema_id")
                     record[part] = None
                 elif "error" in data and (cause := (part, data.get("schema_id"))) not in self._reported:
                     self._reported.add(cause)

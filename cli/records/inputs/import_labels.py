@@ -1,7 +1,6 @@
 """Checks the schemas that the records of `kraft produce --input ndjson` name, and translates their ids (C5)."""
 
-from collections.abc import Callable, Sequence
-from functools import cached_property
+from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -9,37 +8,40 @@ import msgspec
 
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.inputs.line_runs import Line
-from cli.records.schema_labels import SchemaLabel, label_of, schema_id_of
+from cli.records.schema_labels import PARTS, SchemaLabel, label_of, schema_id_of
 from cli.records.schema_types import fetch_types
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.plain_text import printable
 from schemas.framing import with_schema_id
 
 _KEEP: Final = "--schema-ids keep writes the id all the same"
+_USUAL_IDS_END: Final = 1 << 24
+"""Registries count from 1, so a larger id is random data, such as a UUID, unless this registry has it."""
+_UNUSUAL_LOOK_UPS_MAX: Final = 200
 
 
 class ImportLabels:
     """Checks the labels of imported records against this cluster's registry. With `translates` it changes ids."""
 
-    def __init__(
-        self, connect: Callable[[], HttpClient], topic: str, *, parts: Sequence[str], translates: bool
-    ) -> None:
+    def __init__(self, client: HttpClient, topic: str, *, parts: Sequence[str], translates: bool) -> None:
         """`parts` says which of "key" and "value" are written as they are, and not encoded anew."""
+        self.translates = translates
         self._parts = parts
-        self._connect = connect
+        self._client = client
         self._topic = topic
-        self._translates = translates
         self._ids: dict[tuple[str, int, SchemaLabel], int] = {}
+        self._unused_ids: set[int] = set()
 
-    @cached_property
-    def _client(self) -> HttpClient:
-        return self._connect()
+    def apply(self, line: Line, document: dict[str, Any], *, is_export: bool) -> Line:
+        """Return the record with ids that mean here what its document says. Raise Failure or ValueError otherwise.
 
-    def apply(self, line: Line, document: dict[str, Any]) -> Line:
-        """Return the record with ids that mean here what its document says. Raise Failure or ValueError otherwise."""
+        A document that is no export was written for this cluster, and needs no labels.
+        """
         for part in self._parts:
             content = getattr(line, part)
             if (given := document.get(f"{part}_schema")) is None:
+                if is_export and not any(f"{either}_schema" in document for either in PARTS):
+                    self._check_unlabelled(line.number, part, schema_id_of(content, line.headers, part))
                 continue
             try:
                 label = msgspec.convert(given, SchemaLabel)
@@ -52,10 +54,26 @@ class ImportLabels:
             if self._ids[key] != schema_id:
                 content, headers = with_schema_id(content, line.headers, self._ids[key], is_key=part == "key")
                 changed: dict[str, Any] = {part: content, "headers": headers}
-                if part == "key":  # producers choose a partition by the key's bytes, which have changed
-                    changed["partition"] = None
                 line = line._replace(**changed)
         return line
+
+    def _check_unlabelled(self, number: int, part: str, schema_id: int | None) -> None:
+        """Refuse an id that no label explains. Even one that is unknown here could get a foreign schema later."""
+        if schema_id is None or (schema_id >= _USUAL_IDS_END and self._is_unused(schema_id)):
+            return
+        raise Failure(
+            f"line {number}: the {part} seems to have the schema id {schema_id}, but the line does not say what that "
+            "id meant, so it could be read with another schema here. Export the records with kraft consume --format "
+            "ndjson. If they are from this cluster, or have no schema, add --schema-ids keep",
+            ExitCode.CONFLICT,
+        )
+
+    def _is_unused(self, schema_id: int) -> bool:
+        if schema_id not in self._unused_ids and len(self._unused_ids) < _UNUSUAL_LOOK_UPS_MAX:
+            if self._label_here(schema_id) is not None:
+                return False
+            self._unused_ids.add(schema_id)
+        return True
 
     def _id_here(self, number: int, part: str, schema_id: int, label: SchemaLabel) -> int:
         written = f"line {number}: the {part} was written with schema {schema_id}{_named(label)}"
@@ -77,7 +95,7 @@ class ImportLabels:
                 "source's topic, and export it again",
                 ExitCode.CONFLICT,
             )
-        if other_id is not None and self._translates:
+        if other_id is not None and self.translates:
             return other_id
         if here is None:
             problem = "this cluster lacks that id"

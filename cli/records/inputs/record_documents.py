@@ -9,7 +9,7 @@ import binascii
 import json
 import re
 from collections.abc import Callable, Collection
-from typing import Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -19,8 +19,11 @@ from cli.records.inputs.record_times import parse_moment, timestamp_of
 from cli.records.inputs.text_encoding import not_text
 from cli.terminal.failure import Failure
 
+if TYPE_CHECKING:
+    from cli.records.inputs.document_checks import DocumentChecks
+
 _OWN_FIELDS: Final = frozenset({"topic_name", "partition_id", "offset", "timestamp", "key", "value", "headers"})
-_LABEL_FIELDS: Final = frozenset({"key_schema", "value_schema"})
+_LABEL_FIELDS: Final = frozenset({"key_schema", "value_schema", "key_schema_id", "partitions_count"})
 _STREAM_FIELDS: Final = _OWN_FIELDS | {"timestamp_type"}
 _KCAT_FIELDS: Final = frozenset({"topic", "partition", "offset", "tstype", "ts", "broker", "headers", "key", "payload"})
 _KCAT_LINE: Final = re.compile(rb'\{"topic":"[\w.-]+","partition":\d')
@@ -51,6 +54,7 @@ class _TextDocument(Struct, gc=False, forbid_unknown_fields=True):
     partition_id: Annotated[int, Meta(ge=0, le=_PARTITION_MAX)] | UnsetType = UNSET
     topic_name: str | UnsetType = UNSET
     offset: int | UnsetType = UNSET
+    partitions_count: Annotated[int, Meta(ge=1, le=_PARTITION_MAX)] | UnsetType = UNSET
 
 
 _decode_text_document: Final = msgspec.json.Decoder(_TextDocument).decode
@@ -60,22 +64,26 @@ class DocumentFormat:
     """The `Parser` of `--input ndjson`, which converts a JSON document to a record. Only the value is required.
 
     If the input comes from a stream that reports missing records, `notice` is called with that report.
-    `apply_labels` checks the schemas that a document names, and returns its record. Without it they are ignored.
+    Without `checks`, what a document says about its schemas and its topic is ignored.
     """
 
-    def __init__(
-        self,
-        notice: Callable[[str], None] = lambda _: None,
-        apply_labels: Callable[[Line, dict[str, Any]], Line] | None = None,
-    ) -> None:
+    def __init__(self, notice: Callable[[str], None] = lambda _: None, checks: "DocumentChecks | None" = None) -> None:
         self._notice = notice
-        self._apply_labels = apply_labels
+        self.checks = checks
+        self._stream_count: int | None = None
+        """How many partitions the last stream has followed. A stream of one partition does not show its topic's."""
         self._event: str | None = None
         """The name of the Server-Sent Event that the next `data:` line belongs to. None if that line is a record."""
 
     def parse(self, number: int, text: bytes) -> Line | None:
         """Return the record of one line, or None if the line has none. Raise Failure for an invalid document."""
-        if self._event is None and (line := _text_line(number, text)) is not None:
+        # Only a text with a zero byte can have a schema id.
+        if self._event is None and b"\\u0000" not in text and (document := _text_document(text)) is not None:
+            line = _text_line(number, document)
+            if self.checks is not None and line.key is not None:
+                self.checks.check_text_key(
+                    line, document.partitions_count or None, is_export=document.offset is not UNSET
+                )
             return line
         try:
             errors = "surrogateescape" if _KCAT_LINE.match(text) else "strict"  # kcat prints any bytes as they are
@@ -100,6 +108,8 @@ class DocumentFormat:
     def _parse(self, number: int, text: str, errors: str) -> Line | None:
         if (sent := _SERVER_SENT.fullmatch(text)) is not None:
             self._event = sent["text"] if sent["field"] == "event" else self._event
+            if sent["field"] == "id":
+                self._note_offsets(sent["text"])
             text = sent["text"] if sent["field"] == "data" else ""
         if not text:
             return None
@@ -108,26 +118,43 @@ class DocumentFormat:
             raise ValueError(f'expected an object a line, as {{"key":"k","value":"v"}}; {_LEAVE_OUT}')  # noqa: TRY004 - bad input
         event, self._event = self._event, None
         if event is not None or _is_notice(document):
+            if event is None:
+                self._note_offsets(document["id"])
             if "message" in document or document.get("reason", "finished") != "finished":
                 self._notice(
                     f"line {number}: the stream lacks records: {document.get('message') or document['reason']}"
                 )
             return None
+        source_count = document.get("partitions_count")
+        if source_count is not None and not (type(source_count) is int and source_count > 0):
+            raise ValueError("partitions_count must be a whole number")
+        is_export = True
         if "payload" in document:
-            return _kcat_line(number, document, text, errors)
-        if "timestamp_type" in document or any(_is_typed(document.get(name)) for name in ("key", "value")):
-            return _stream_line(number, document, text)
-        _check_fields(document, _OWN_FIELDS | _LABEL_FIELDS)
-        key, value = (_own_content(name, document.get(name), text) for name in ("key", "value"))
-        headers = tuple(
-            (name, _own_content("the value of a header", content, None)) for name, content in _headers(document)
-        )
-        line = Line(number, key, value, headers, *_metadata(document, "timestamp", "partition_id"))
-        return line if self._apply_labels is None else self._apply_labels(line, document)
+            line = _kcat_line(number, document, text, errors)
+        elif "timestamp_type" in document or any(_is_typed(document.get(name)) for name in ("key", "value")):
+            line = _stream_line(number, document, text)
+            source_count = self._stream_count
+        else:
+            line = _own_line(number, document, text)
+            is_export = not document.keys().isdisjoint(("offset", "key_schema_id"))
+        return line if self.checks is None else self.checks.apply(line, document, source_count, is_export=is_export)
+
+    def _note_offsets(self, offsets: str) -> None:
+        """Take note of a stream's id, which has an offset for each partition."""
+        self._stream_count = offsets.count(",") + 1 if "," in offsets else None
 
 
-def _text_line(number: int, text: bytes) -> Line | None:
-    """Return the record of a `_TextDocument`, far sooner than `_parse` does. Return None for any other text."""
+def _own_line(number: int, document: dict[str, Any], text: str) -> Line:
+    _check_fields(document, _OWN_FIELDS | _LABEL_FIELDS)
+    key, value = (_own_content(name, document.get(name), text) for name in ("key", "value"))
+    headers = tuple(
+        (name, _own_content("the value of a header", content, None)) for name, content in _headers(document)
+    )
+    return Line(number, key, value, headers, *_metadata(document, "timestamp", "partition_id"))
+
+
+def _text_document(text: bytes) -> _TextDocument | None:
+    """Parse the usual document, far sooner than `_parse` does. Return None for any other text."""
     try:
         document = _decode_text_document(text)
     except (msgspec.DecodeError, UnicodeDecodeError):
@@ -138,6 +165,10 @@ def _text_line(number: int, text: bytes) -> Line | None:
         return None
     if document.offset is UNSET and document.timestamp is not UNSET and document.timestamp in _SECONDS:
         return None
+    return document
+
+
+def _text_line(number: int, document: _TextDocument) -> Line:
     key = document.key
     value = document.value
     return Line(

@@ -9,7 +9,7 @@ import click
 import msgspec
 
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.records.outputs.record_format import ConsumedRecords, Headers
+from cli.records.outputs.record_format import ConsumedRecords, Headers, JsonBytes
 from cli.records.schema_labels import PARTS, SchemaLabel, label_of, schema_id_of
 from cli.records.schema_types import fetch_types
 from cli.terminal.failure import ExitCode, Failure
@@ -53,11 +53,14 @@ class ExportLabels:
         return list(map(str.__add__, keys, values))
 
     def _text(self, topic: str, part: str, content: bytes | None, headers: Headers) -> str:
+        if isinstance(content, JsonBytes) and content.schema_id is not None:
+            # The import needs a decoded key's id to know whether the key gets its bytes back (X2).
+            return f', "key_schema_id": {content.schema_id}' if part == "key" else ""
         if content is None or (schema_id := schema_id_of(content, headers, part)) is None:
             return ""
         if (topic, part, schema_id) not in self._texts:
             if self._misses[topic, part] >= MISSES_MAX:
-                return ""
+                return _field(part, None)
             self._texts[topic, part, schema_id] = self._new_texts(topic, part, schema_id)
         usual, for_number = self._texts[topic, part, schema_id]
         return for_number if len(content) == _NUMBER_BYTES and content[0] == 0 else usual
@@ -69,7 +72,7 @@ class ExportLabels:
             if self._misses[topic, part] == MISSES_MAX:
                 self._notice(f"The {part}s of {topic} begin like {MISSES_MAX} unknown ids: no more are looked up.")
         if label is None:
-            return "", ""
+            return _field(part, None), _field(part, None)
         usual = _field(part, label)
         if label.fingerprint is None:
             return usual, usual
@@ -79,7 +82,7 @@ class ExportLabels:
         if topic in map(topic_of, fitting):
             return usual, usual
         if subjects and not fitting:  # such as numbers as keys, beside values that have this schema
-            return usual, ""
+            return usual, _field(part, None)
         return usual, _field(part, msgspec.structs.replace(label, may_be_number=True))
 
     def _look_up(self, topic: str, schema_id: int) -> SchemaLabel | None:
@@ -111,7 +114,8 @@ class ExportLabels:
             return []
 
 
-def _field(part: str, label: SchemaLabel) -> str:
+def _field(part: str, label: SchemaLabel | None) -> str:
+    """Return the field for a label. It is null for bytes that only resemble an id, so that the import takes them."""
     return f', "{part}_schema": {json_text(msgspec.to_builtins(label))}'
 
 

@@ -7,7 +7,15 @@ from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
 import click
 
-from cli.records.outputs.record_format import PLAIN, WIDE, ConsumedRecords, Formatter, json_documents, template
+from cli.records.outputs.record_format import (
+    PLAIN,
+    WIDE,
+    ConsumedRecords,
+    Formatter,
+    JsonBytes,
+    json_documents,
+    template,
+)
 from cli.terminal.interruption import Interruption
 from cli.terminal.invocation import Invocation
 from cli.terminal.output import check_reader
@@ -119,7 +127,8 @@ def _document_lines(records: ConsumedRecords) -> bytes:
 
 
 def _schema_labels(records: ConsumedRecords) -> Sequence[str]:
-    if not records.may_name_schemas():
+    """Return for each record the fields that name its schemas, or nothing if no record has any."""
+    if not records.may_name_schemas() and JsonBytes not in map(type, records.keys):
         return ()
     from cli.records.outputs.export_labels import ExportLabels  # noqa: PLC0415 - other records are printed sooner without it
 

@@ -32,6 +32,9 @@ _SCHEMA_HEADERS: Final = (KEY_HEADER, VALUE_HEADER)
 class JsonBytes(bytes):
     """Marks a key or value as JSON text, as when a node has decoded it. JSON output embeds it instead of quoting it."""
 
+    schema_id: int | None = None
+    """The schema with which a node has decoded it."""
+
 
 class ConsumedRecord(NamedTuple):
     """A record read from the cluster."""
@@ -56,6 +59,8 @@ class ConsumedRecords:
     keys: Contents
     values: Contents
     headers: Sequence[Headers]
+    partitions_count: int | None = None
+    """How many partitions the topic has, if the reader knows that. An import compares it with its own topic's (X2)."""
 
     def __len__(self) -> int:
         return len(self.offsets)
@@ -68,7 +73,7 @@ class ConsumedRecords:
         if part.indices(len(self)) == (0, len(self), 1):
             return self
         columns = self.offsets[part], self.timestamps_ms[part], self.keys[part], self.values[part], self.headers[part]
-        return ConsumedRecords(self.topic, self.partition, *columns)
+        return ConsumedRecords(self.topic, self.partition, *columns, self.partitions_count)
 
     def may_name_schemas(self) -> bool:
         """Return False if no key or value has a schema id, which is either behind a first byte 0 or in a header."""
@@ -91,6 +96,7 @@ class ConsumedRecords:
             list(compress(self.keys, are_wanted)),
             list(compress(self.values, are_wanted)),
             list(compress(self.headers, are_wanted)),
+            self.partitions_count,
         )
 
 
@@ -196,7 +202,8 @@ def json_documents(records: ConsumedRecords, separator: str, more: Sequence[str]
     `more` has further fields for each record, as JSON with a comma before each field.
     """
     location = json_text({"topic_name": records.topic, "partition_id": records.partition}).removesuffix("}")
-    form = location.replace("%", "%%") + ', "offset": %d, "timestamp": %d, "key": %s, "value": %s, "headers": %s%s}'
+    form = location.replace("%", "%%") + ', "offset": %d, "timestamp": %d, "key": %s, "value": %s, "headers": %s%s'
+    form += "}" if records.partitions_count is None else f', "partitions_count": {records.partitions_count}}}'
     headers = map(json_text, map(json_headers, records.headers)) if any(records.headers) else repeat("[]")
     keys = _json_texts(records.keys)
     values = _json_texts(records.values)

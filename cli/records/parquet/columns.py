@@ -207,10 +207,3 @@ def _scalars(cells: Sequence[Any], arrow: pa.DataType) -> pa.Array:
     if isinstance(arrow, pa.BaseExtensionType):
         return pa.ExtensionArray.from_storage(arrow, pa.array(cells, arrow.storage_type))
     return pa.array(cells, arrow)
-
-
-def schema_type_of(types: SchemaTypes) -> str:
-    """Return `AVRO`, `PROTOBUF` or `JSON`."""
-    if types.messages:
-        return "PROTOBUF"
-    return "AVRO" if types.types[types.root].stored else "JSON"

@@ -17,9 +17,9 @@ import msgspec
 
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.parquet.avro_cells import UNREAD, avro_reader, read_cells
-from cli.records.parquet.columns import Column, column_of, schema_type_of, whole
+from cli.records.parquet.columns import Column, column_of, whole
 from cli.records.parquet.json_cells import JsonCells, encode_exactly, parse_exactly
-from cli.records.schema_types import fetch_types
+from cli.records.schema_types import fetch_types, schema_type_of
 from schemas.framing import Frame, SchemaKey, message_indexes, name_of
 from schemas.model import NUMBER_MAX
 

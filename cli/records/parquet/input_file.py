@@ -5,8 +5,8 @@ import shutil
 import stat
 import tempfile
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext
 from itertools import accumulate
 from typing import BinaryIO, Final
 
@@ -42,26 +42,28 @@ class InputFile:
             self.type = _plain_type(pa.struct(self._parquet.schema_arrow))
             """The type of a row."""
 
-    def batches(self) -> Iterator[pa.StructArray]:
-        """Yield all rows, in batches of about `BATCH_BYTES`.
+    def batches(self, names: Sequence[str] | None = None) -> Iterator[pa.StructArray]:
+        """Yield all rows, in batches of about `BATCH_BYTES`, with only the columns `names` if they are given.
+
+        The file is closed after a read of all columns.
 
         The file's sizes may be far too low, because it stores a repeated value once. So they are only a limit, and each
         batch decides the length of the next.
         """
         metadata = self._parquet.metadata
         read_count = 0
-        with self._file, _reading():
+        with self._file if names is None else nullcontext(), _reading():
             groups = map(metadata.row_group, range(metadata.num_row_groups))
             limits = (
                 group.num_rows * _BATCH_BYTES_MAX // max(1, group.total_byte_size) for group in groups if group.num_rows
             )
             rows_max = min([RUN_RECORDS, *limits])
-            for batch in self._parquet.iter_batches(_FIRST_BATCH_ROWS, use_threads=False):
+            for batch in self._parquet.iter_batches(_FIRST_BATCH_ROWS, columns=names, use_threads=False):
                 batch.validate(full=True)
                 fitting_count = len(batch) * BATCH_BYTES // max(1, batch.nbytes)
                 self._parquet.reader.set_batch_size(max(1, min(fitting_count, 8 * len(batch), rows_max)))
                 read_count += len(batch)
-                yield _as_type(batch.to_struct_array(), self.type)
+                yield _as_type(batch.to_struct_array(), pa.struct(map(self.type.field, batch.schema.names)))
             if read_count != metadata.num_rows:
                 raise ValueError(f"it has {read_count:,} rows, but says that it has {metadata.num_rows:,}")
 

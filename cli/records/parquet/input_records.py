@@ -20,10 +20,12 @@ from cli.records.inputs.line_runs import InputRun, Line, RunSplitter
 from cli.records.parquet import record_columns
 from cli.records.parquet.arrays import members_of, row_bytes
 from cli.records.parquet.avro_rows import avro_contents
-from cli.records.parquet.columns import column_of, schema_type_of
+from cli.records.parquet.columns import column_of
 from cli.records.parquet.input_file import InputFile
 from cli.records.parquet.json_rows import UnfitValueError, json_values, text_of
+from cli.records.parquet.key_check import check_keys
 from cli.records.parquet.raw_check import unchecked_id_text
+from cli.records.schema_types import schema_type_of
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 from schemas.framing import KEY_HEADER, VALUE_HEADER, prefix_of
@@ -31,12 +33,12 @@ from schemas.framing import KEY_HEADER, VALUE_HEADER, prefix_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
+    from cli.records.inputs.key_partitions import KeyPartitions
     from cli.records.inputs.record_times import TimeField
     from cli.records.producing.schema_encoding import SchemaEncoder
 
 Headers = tuple[tuple[str, bytes | None], ...]
 
-_NO_SCHEMA: Final = -1
 _SCHEMA_OPTIONS: Final = {"key": "--key-schema", "value": "--schema"}
 _SCHEMA_HEADERS: Final = {"key": KEY_HEADER, "value": VALUE_HEADER}
 _EXPORTED_TYPES: Final = {
@@ -61,6 +63,10 @@ class ParquetOptions:
     """The encoder for each of "key" and "value" that has a schema."""
     check_raw: Callable[[str, bytes, Headers], None] | None = None
     """Gets the part, the bytes and the headers of each raw key or value, and may raise UnfitValueError."""
+    key_partitions: KeyPartitions | None = None
+    """Checks the keys of an export. None if the user has chosen the partitions."""
+    keeps_partitions: bool = False
+    """Whether the rows of an export keep their partitions even if `key_field` gives them new keys."""
 
 
 class _Contents:
@@ -140,6 +146,8 @@ class ParquetInput:
             if name is not None and name not in names:
                 listed = ", ".join(names)[:200]
                 raise Failure(printable(f"the file has no column {name!r} for {option}: it has {listed}"))
+        if self._is_export and options.key_field is None and options.key_partitions is not None:
+            check_keys(self._file, options.key_partitions, options.encoders.get("key"))
 
     def rows(self, first_wanted: int) -> Iterator[InputRun]:
         """Yield runs whose values stand for the rows. `records` takes those of them from row `first_wanted` on."""
@@ -217,22 +225,13 @@ class ParquetInput:
         partitions = columns[record_columns.PARTITION]
         if keys is None:
             keys = self._exported("key", columns, headers)
-            partitions = pc.if_else(self._are_changed(keys, columns), None, partitions)
         else:
-            partitions = pa.nulls(len(run), pa.int32())
+            partitions = partitions if self._options.keeps_partitions else pa.nulls(len(run), pa.int32())
             _remove_schema_header("key", headers, [True] * len(run))
         values = self._exported("value", columns, headers)
         if pc.less(partitions, 0).true_count:
             raise UnfitValueError(f"{record_columns.PARTITION} is negative")
         return list(map(Line, run.numbers, keys, values, headers, times_ms, partitions.to_pylist()))
-
-    def _are_changed(self, keys: list[Any], columns: dict[str, pa.Array]) -> pa.Array:
-        """Return which keys get, lose or change a schema id. They have other bytes, and belong in other partitions."""
-        encoder = self._options.encoders.get("key")
-        former_ids = columns[record_columns.SCHEMA_ID["key"]].fill_null(_NO_SCHEMA)
-        has_other_id = pc.not_equal(former_ids, encoder.schema_id if encoder else _NO_SCHEMA)
-        is_converted = pc.and_(pa.array(keys, pa.binary()).is_valid(), columns[record_columns.RAW["key"]].is_null())
-        return pc.and_(has_other_id, is_converted)
 
     def _exported(self, part: str, columns: dict[str, pa.Array], headers: list[Headers]) -> list[bytes | None]:
         """Return the keys or the values of an export. Each is either raw, or text, or typed, or null."""

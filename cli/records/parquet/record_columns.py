@@ -4,6 +4,8 @@ from typing import Final
 
 TOPIC: Final = "_topic"
 PARTITION: Final = "_partition"
+PARTITIONS_COUNT: Final = "_partitions_count"
+"""How many partitions the topic had. It is a column, because tools that rewrite a file drop its metadata."""
 OFFSET: Final = "_offset"
 TIMESTAMP: Final = "_timestamp"
 HEADERS: Final = "_headers"
@@ -18,7 +20,7 @@ RAW: Final = {"key": "_raw_key", "value": "_raw_value"}
 SCHEMA_ID: Final = {"key": "_key_schema_id", "value": "_value_schema_id"}
 TYPE_NAME: Final = {"key": "_key_type", "value": "_value_type"}
 """The full name of the Avro record or the Protobuf message. A topic may have several, even with the same fields."""
-NAMES: Final = frozenset((TOPIC, PARTITION, OFFSET, TIMESTAMP, HEADERS, TOMBSTONE)).union(
+NAMES: Final = frozenset((TOPIC, PARTITION, PARTITIONS_COUNT, OFFSET, TIMESTAMP, HEADERS, TOMBSTONE)).union(
     CONTENT.values(), REST.values(), RAW.values(), SCHEMA_ID.values(), TYPE_NAME.values()
 )
 _FIELD_PREFIX: Final = "value."

@@ -26,6 +26,7 @@ class Chunk(msgspec.Struct, array_like=True):
 
     topics: list[str]
     partitions: list[int]
+    partitions_counts: list[int | None]
     offsets: list[int]
     timestamps_ms: list[int]
     keys: list[bytes | None]
@@ -60,7 +61,8 @@ class Spool:
             self.add(records[count // 2 :])
             return
         own = records.offsets, records.timestamps_ms, records.keys, records.values, records.headers
-        packed = msgspec.msgpack.encode([[records.topic] * count, [records.partition] * count, *map(list, own)])
+        shared = records.topic, records.partition, records.partitions_count
+        packed = msgspec.msgpack.encode([*([field] * count for field in shared), *map(list, own)])
         try:
             self._file.write(len(packed).to_bytes(_LENGTH_BYTES) + packed)
             self._file.flush()

@@ -133,7 +133,7 @@ class ParquetTable:
         With `may_be_large`, raise Failure if the footer outgrows its share of the memory.
         """
         sink = _Sink(file)
-        schema = self._batch(Chunk([], [], [], [], [], [], [])).schema
+        schema = self._batch(Chunk([], [], [], [], [], [], [], [])).schema
         with pq.ParquetWriter(
             sink, schema, compression="zstd", write_page_checksum=True, dictionary_pagesize_limit=DICTIONARY_BYTES_MAX
         ) as writer:
@@ -177,6 +177,7 @@ class ParquetTable:
             record_columns.TIMESTAMP: pa.array(times_ms, pa.timestamp("ms", "UTC")),
             record_columns.HEADERS: _headers(chunk),
             record_columns.TOMBSTONE: pa.array([value is None for value in chunk.values], pa.bool_()),
+            record_columns.PARTITIONS_COUNT: pa.array(chunk.partitions_counts, pa.int32()),
         }
         return pa.record_batch(values.arrays | keys.arrays | arrays)
 

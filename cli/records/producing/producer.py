@@ -75,6 +75,8 @@ class ProduceOptions:
     """The headers that are added to every record, after the record's own headers."""
     by_key: bool = False
     """Whether to choose partitions by key even if the input names a partition for a record."""
+    keeps_partitions: bool = False
+    """Whether exported records keep their partitions even if their keys may belong in others."""
     noun: str = "line"
     """What messages call one record of the input, such as "line", "element" or "file"."""
     run_scale: RunScale = field(default_factory=RunScale)

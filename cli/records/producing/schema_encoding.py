@@ -6,10 +6,11 @@ The node's first answer names a schema id, and all later requests use that id, s
 from __future__ import annotations
 
 import base64
+from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from cli.records.inputs.line_runs import InputRun, RunSplitter
-from cli.records.schema_types import fetch_types
+from cli.records.schema_types import fetch_types, schema_type_of
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 from kraft_log.core.producing.write_plan import RUN_BYTES
@@ -42,6 +43,15 @@ class SchemaEncoder:
 
     def types(self) -> SchemaTypes:
         return fetch_types(self._client, self._topic, self.schema_id)
+
+    def restores(self, former_id: object) -> bool:
+        """Return whether what was decoded with the schema `former_id` gets the bytes back that it had."""
+        return former_id == self.schema_id and not self._is_json
+
+    @cached_property
+    def _is_json(self) -> bool:
+        """Whether this is a JSON Schema, whose producers spell the same value in different ways."""
+        return schema_type_of(self.types()) == "JSON"
 
     def encode_each(self, documents: list[bytes]) -> Iterator[bytes | str]:
         """Yield each document's encoded bytes, or a text that says why it does not fit."""

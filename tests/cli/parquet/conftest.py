@@ -14,7 +14,7 @@ from kraft_log.testing import cluster
 from tests.cli.conftest import Ended
 from tests.schemas.examples import text_of
 
-LABELS = ("topic_name", "key_schema", "value_schema")
+LABELS = ("topic_name", "partitions_count", "key_schema_id", "key_schema", "value_schema")
 NUMBERS = itertools.count()
 
 

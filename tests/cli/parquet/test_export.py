@@ -51,6 +51,7 @@ def test_avro_fields_and_the_records_own_fields_are_typed_columns(site):
             "_timestamp": dt.datetime(2026, 1, 1, 0, 0, 0, 1000, dt.UTC),
             "_headers": [{"name": "h", "value": b"1"}, {"name": "h", "value": None}],
             "_tombstone": False,
+            "_partitions_count": 1,
         }
     ]
 

@@ -186,7 +186,7 @@ def test_raw_value_that_would_get_a_meaning_here_is_refused(site, is_in_header):
     assert site.values(topic) == [{"id": 1, "item": "tea"}]
 
 
-@pytest.mark.parametrize("options", [("--key-field", "item"), ()])
+@pytest.mark.parametrize("options", [("--key-field", "item"), ("--by-key",)])
 def test_keys_that_change_do_not_keep_their_old_partitions(site, options):
     topic, copy = site.topic(4), site.topic(4)
     key = framed(site.register(f"{topic}-key", "string"), "string", "k")
@@ -200,9 +200,10 @@ def test_plain_keys_that_get_a_schema_do_not_keep_their_old_partitions(site):
     topic, copy = site.topic(4), site.topic(4)
     site.register(f"{copy}-key", "long")
     write(site, topic, *({"key": key, "value": "v", "partition_id": at} for at in range(4) for key in ("7", None)))
-    site.load(copy, site.export(topic).out, "--key-schema")
+    assert "encodes that key anew" in site.load(copy, site.export(topic).out, "--key-schema", code=4).err
+    site.load(copy, site.export(topic).out, "--key-schema", "--by-key")
     assert len({one["partition_id"] for one in site.records(copy) if one["key"]}) == 1
-    assert [one["partition_id"] for one in site.records(copy) if not one["key"]] == [0, 1, 2, 3]
+    assert len(site.records(copy)) == 8
 
 
 def test_added_column_does_not_replace_a_value_that_is_no_record(site):

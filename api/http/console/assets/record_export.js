@@ -30,7 +30,7 @@ export async function openExport(view, partitions, records, signal) {
       announce(`The file lacks ${counted(records.length - stored.length, "record")}, deleted meanwhile.`, "warning");
     download(
       `${topic}.jsonl`,
-      stored.map((record) => `${JSON.stringify(lineOf(topic, record))}\n`),
+      stored.map((record) => `${JSON.stringify({ ...lineOf(topic, record), partitions_count: partitions.length })}\n`),
     );
   }
 
@@ -41,7 +41,12 @@ export async function openExport(view, partitions, records, signal) {
       `Save the ${count(records.length)} records of the list as lines of JSON, with their keys and values as they are stored.`,
     ),
     records.some(({ key, value }) => key?.isDecoded || value?.isDecoded) &&
-      element("p", {}, "The file names no schemas. For another cluster, use kraft consume --format ndjson."),
+      element(
+        "p",
+        {},
+        "The file names no schemas, so an import needs --schema-ids keep. " +
+          "For another cluster, use kraft consume --format ndjson.",
+      ),
     element("p", {}, `To export all ${isSearch ? "matches" : "records"} of this view, use the command line:`),
     command,
     authorityField(closing.signal),
