@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING
 from kraft_log.core import release as _release
 
 if TYPE_CHECKING:
-    from kraft_log.async_client import AsyncBatch, AsyncClient, AsyncConsumer
-    from kraft_log.client import Batch, Client, Consumer
+    from kraft_log.async_client import AsyncBatch, AsyncClient, AsyncConsumer, AsyncRecords
+    from kraft_log.client import Batch, Client, Consumer, Records
     from kraft_log.errors import KraftError, OutcomeUnknown, Progress, Refused, Reject, Retry, Unavailable
     from kraft_log.records import Job, JobCounts, Message, Receipt, Record, Schedule, ScheduledMessage
 
@@ -32,6 +32,7 @@ __all__ = [
     "AsyncBatch",
     "AsyncClient",
     "AsyncConsumer",
+    "AsyncRecords",
     "Batch",
     "Client",
     "Consumer",
@@ -43,6 +44,7 @@ __all__ = [
     "Progress",
     "Receipt",
     "Record",
+    "Records",
     "Refused",
     "Reject",
     "Retry",
@@ -52,8 +54,8 @@ __all__ = [
 ]
 
 _MODULES = {
-    **dict.fromkeys(("AsyncBatch", "AsyncClient", "AsyncConsumer"), "async_client"),
-    **dict.fromkeys(("Batch", "Client", "Consumer"), "client"),
+    **dict.fromkeys(("AsyncBatch", "AsyncClient", "AsyncConsumer", "AsyncRecords"), "async_client"),
+    **dict.fromkeys(("Batch", "Client", "Consumer", "Records"), "client"),
     **dict.fromkeys(("Job", "JobCounts", "Message", "Receipt", "Record", "Schedule", "ScheduledMessage"), "records"),
 }
 

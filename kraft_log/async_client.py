@@ -189,7 +189,7 @@ class AsyncClient(BaseClient):
         follow: bool = False,
         schema: bool = False,
         end: dt.datetime | None = None,
-    ) -> AsyncIterator[Record]:
+    ) -> AsyncRecords:
         """Return an async iterator over a topic's committed records. `Client.read` explains the arguments.
 
             print([record.json()["item"] async for record in kraft.read("orders")])  # ['tea', 'cake']
@@ -200,7 +200,7 @@ class AsyncClient(BaseClient):
         reader = Reader(
             session, topic, start, partition, end=end, others=other_partitions, follow=follow, schema=schema
         )
-        return _Items(reader)
+        return AsyncRecords(reader)
 
     @lists_keywords
     def consume(
@@ -312,6 +312,21 @@ class _Items(Generic[Item]):
                 raise StopAsyncIteration
             self._reversed_page = page[::-1]
         return self._reversed_page.pop()
+
+
+class AsyncRecords(_Items["Record"]):
+    """An async iterator over a topic's records, which `AsyncClient.read` returns."""
+
+    _reader: Reader
+
+    def __init__(self, reader: Reader) -> None:
+        """Do not create this iterator yourself, but call `AsyncClient.read`."""
+        super().__init__(reader)
+
+    @property
+    def position(self) -> str | None:
+        """A text from which a read continues after the last record that you have taken. See `Records.position`."""
+        return self._reader.position(len(self._reversed_page))
 
 
 class AsyncConsumer:

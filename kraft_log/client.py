@@ -237,19 +237,20 @@ class Client(BaseClient):
         follow: bool = False,
         schema: bool = False,
         end: dt.datetime | None = None,
-    ) -> Iterator[Record]:
+    ) -> Records:
         """Return an iterator over a topic's committed records, without joining a consumer group.
 
             print([record.json()["item"] for record in kraft.read("orders")])  # ['tea', 'cake']
 
         The iterator stops at the topic's current end. With `follow`, it keeps waiting for new records. The records of
         each partition come in their order, and `partition` restricts the read to one partition.
-        If the topic is recreated meanwhile, or the addresses begin to lead to another cluster, the iterator raises
-        `Refused`.
+        The iterator raises `Refused` if the topic is recreated meanwhile, if it loses records that you have read, or if
+        the addresses begin to lead to another cluster.
 
-        `start` is `"earliest"`, `"latest"`, a datetime, `{partition: offset}`, or an offset if only one partition is
-        read. The start and the end are looked up when you ask for the first record. With `schema`, a key or value that
-        was encoded with a schema arrives as JSON.
+        `start` is `"earliest"`, `"latest"`, the `position` of an earlier read, a datetime, `{partition: offset}`, or an
+        offset if only one partition is read. To resume later, store the position, because a plain offset means another
+        record after a restore. The start and the end are looked up when you ask for the first record. With `schema`, a
+        key or value that was encoded with a schema arrives as JSON.
 
         With the datetime `end`, you get only the records whose timestamp is before `end`, and not before `start` if
         that is a datetime too. That holds even if their timestamps are out of order.
@@ -264,7 +265,7 @@ class Client(BaseClient):
         reader = Reader(
             session, topic, start, partition, end=end, others=other_partitions, follow=follow, schema=schema
         )
-        return _Items(reader)
+        return Records(reader)
 
     @lists_keywords
     def consume(
@@ -435,6 +436,33 @@ class _Items(Generic[Item]):
                 raise StopIteration
             self._reversed_page = page[::-1]
         return self._reversed_page.pop()
+
+
+class Records(_Items["Record"]):
+    """An iterator over a topic's records, which `Client.read` returns.
+
+        records = kraft.read("orders")
+        print(next(records).json()["item"])  # tea
+        print(next(kraft.read("orders", start=records.position)).json()["item"])  # cake
+
+    A read from a position raises `Refused` instead of skipping records, if the topic was recreated or restored, if it
+    has lost records that you had read, or if retention has deleted the next ones. It covers the same partitions, and a
+    read of all partitions also covers added ones. The text takes up to about 50 characters for each partition.
+    """
+
+    _reader: Reader
+
+    def __init__(self, reader: Reader) -> None:
+        """Do not create this iterator yourself, but call `Client.read`."""
+        super().__init__(reader)
+
+    @property
+    def position(self) -> str | None:
+        """A text from which `read(topic, start=position)` continues after the last record that you have taken.
+
+        It is None until you have asked for a record, unless the read began at a position. A read with `end` has none.
+        """
+        return self._reader.position(len(self._reversed_page))
 
 
 class Consumer:

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from broker.groups.host import GroupHost
     from broker.groups.shard import GroupShard
     from broker.node_context import NodeContext
+    from metadata.image import Image
 
 FIRST_PAUSE_S: Final = 0.05
 LONGEST_PAUSE_S: Final = 2.0
@@ -51,6 +52,26 @@ class FindCuts(BrokerCall[list[int | None]], frozen=True):
     """
 
     cuts: list[LogLoss]
+
+
+async def ask_for_loss_offsets(image: Image, calls: BrokerCalls, losses: Iterable[LogLoss]) -> dict[LogLoss, int]:
+    """Ask the partitions' leaders for the offsets of these log losses. The result lacks the unanswered ones."""
+    by_leader = dict[int, list[LogLoss]]()
+    loss_offsets = dict[LogLoss, int]()
+    for loss in losses:
+        topic = image.topics.get(loss.topic_id)
+        if topic is not None and (leader := image.leader_of(topic, loss.partition)) is not None:
+            by_leader.setdefault(leader.broker_id, []).append(loss)
+
+    async def ask(broker_id: int) -> None:
+        with suppress(RefusedError, OutcomeUnknownError):
+            answers = zip(
+                by_leader[broker_id], await calls.call(broker_id, FindCuts(by_leader[broker_id])), strict=True
+            )
+            loss_offsets.update((loss, offset) for loss, offset in answers if offset is not None)
+
+    await gather(map(ask, by_leader))
+    return loss_offsets
 
 
 class LogLossWatch:
@@ -95,7 +116,8 @@ class LogLossWatch:
                 for loss in shard.offsets.outdated(group_id, [topic]).values():
                     outdated.setdefault(group_id, {})[loss] = losses.due_topics[topic] = None
                 await pace.pause_if_due()
-        loss_offsets = await self._ask_leaders({loss: None for of_group in outdated.values() for loss in of_group})
+        wanted = {loss: None for of_group in outdated.values() for loss in of_group}
+        loss_offsets = await ask_for_loss_offsets(self._node.image, self._calls, wanted)
         losses.learn(loss_offsets, shard.now())
         for group_id, of_group in outdated.items():
             group = shard.groups.get(group_id)
@@ -106,26 +128,6 @@ class LogLossWatch:
             if not group.members or shard.can_write():
                 shard.execute(partial(_move_to_losses, group_id, loss_offsets))
             await pace.pause_if_due()
-
-    async def _ask_leaders(self, losses: Iterable[LogLoss]) -> dict[LogLoss, int]:
-        """Ask the partitions' leaders for the offsets of these log losses. The result lacks the unanswered ones."""
-        image = self._node.image
-        by_leader = dict[int, list[LogLoss]]()
-        loss_offsets = dict[LogLoss, int]()
-        for loss in losses:
-            topic = image.topics.get(loss.topic_id)
-            if topic is not None and (leader := image.leader_of(topic, loss.partition)) is not None:
-                by_leader.setdefault(leader.broker_id, []).append(loss)
-
-        async def ask(broker_id: int) -> None:
-            with suppress(RefusedError, OutcomeUnknownError):
-                answers = zip(
-                    by_leader[broker_id], await self._calls.call(broker_id, FindCuts(by_leader[broker_id])), strict=True
-                )
-                loss_offsets.update((loss, offset) for loss, offset in answers if offset is not None)
-
-        await gather(map(ask, by_leader))
-        return loss_offsets
 
     async def _find_loss_offsets(self, call: FindCuts) -> list[int | None]:
         pace = Pace()

@@ -31,7 +31,7 @@ ANSWERED_UP_TO_A_LIMIT = """
     /partitions:reassign /brokers/{broker_id}/partition-replicas /health /transactions /hanging-transactions
     /transactions/{transactional_id} /transactions/{transactional_id}/abort /access-control /quorum:recover
     /topics/{topic}/schedules /topics/{topic}/schedules:batch /topics/{topic}/schedules/{schedule_id}
-    /topics/{topic}/schedule-preview
+    /topics/{topic}/schedule-preview /topics/{topic}/positions:check
     /consumer-lags /remote-storage/checkpoints /remote-storage:adopt /group-offsets:copy
     /consumers/{group}/instances/{instance}/records /consumers/{group}/instances/{instance}/subscription
     /consumers/{group}/instances/{instance}/assignments /consumers/{group}/instances/{instance}/offsets

@@ -38,7 +38,7 @@ from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.overload import reserve_large_read
 from api.http.routing.path_templates import PARTITION
-from api.http.routing.paths import ABOUT_TOPIC_ID, check_partition, find_partition, topic_id_header
+from api.http.routing.paths import ABOUT_LOGS, check_partition, find_partition, log_headers
 from api.http.routing.route import SecondCopy
 from metadata.bounds import MAX_PARTITIONS_PER_TOPIC
 from metadata.image import Topic
@@ -135,7 +135,7 @@ FetchResults = dict[int, Batches | ApiError]
     example={"from_beginning": True},
     path_values={"partition": "-"},
     answers={200: {JSON: ConsumeResponse, MSGPACK: PackedConsumeResponse}},
-    answer_headers=ABOUT_TOPIC_ID,
+    answer_headers=ABOUT_LOGS,
     errors=READ_ERRORS,
     quota=READS,
 )
@@ -168,7 +168,7 @@ async def post_consume(
             break
     answer = ConsumeResponse(context.node.cluster_id, topic.name, [listed[partition] for partition in positions])
     encode, media_type = (_encode_msgpack, MSGPACK) if form is None else (_encode, JSON)
-    return body_reply(reserve_expanded(encode(answer)), content_type=media_type, headers=topic_id_header(topic))
+    return body_reply(reserve_expanded(encode(answer)), content_type=media_type, headers=log_headers(context, topic))
 
 
 def _wants_msgpack(request: web.Request, query: ConsumeQuery) -> bool:

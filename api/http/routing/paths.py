@@ -48,6 +48,11 @@ TOPIC_ID_READ: Final = "Topic-Id"
 ABOUT_TOPIC_ID: Final = {
     TOPIC_ID_READ: "The id of the topic that was read. A recreated topic has another id, and other offsets."
 }
+LOSS_MARK: Final = "Loss-Mark"
+ABOUT_LOGS: Final = {
+    **ABOUT_TOPIC_ID,
+    LOSS_MARK: "Only if a partition may have lost records. When it grows, check your offsets with `positions:check`.",
+}
 
 
 def check_cluster(context: Context, request: web.Request) -> None:
@@ -113,6 +118,20 @@ def check_topic_id(topic: Topic, wanted: str | None) -> None:
 def topic_id_header(topic: Topic) -> dict[str, str]:
     """Return the header by which a reader without a group notices that its topic was recreated (S17)."""
     return {TOPIC_ID_READ: _text_of(topic.topic_id)}
+
+
+def log_headers(context: Context, topic: Topic) -> dict[str, str]:
+    """Return `topic_id_header`, and the header by which such a reader notices a log loss, also one during its read."""
+    headers = {TOPIC_ID_READ: _text_of(topic.topic_id)}
+    present = context.node.image.topics.get(topic.topic_id, topic)
+    if present.cut_epochs:
+        headers[LOSS_MARK] = str(loss_mark(present))
+    return headers
+
+
+def loss_mark(topic: Topic) -> int:
+    """Return a number that grows with each log loss in the topic (G4)."""
+    return sum(epochs[-1] for epochs in (topic.cut_epochs or {}).values() if epochs)
 
 
 _text_of: Final = lru_cache(maxsize=1024)(uuid_to_text)

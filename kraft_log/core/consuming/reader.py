@@ -2,6 +2,7 @@
 
 Invariant: the records of a partition come in their order, and no record is skipped without an error. `ReadPositions`
 follows them, so a reader raises if the topic is recreated, or another cluster has another topic of that name (S17).
+A node checks the `Bookmark` before a read from a position, and whenever a response shows a new log loss.
 
 While the application works on a page, the request for the next page is already at the node. That request changes
 nothing in the reader until the application asks for its page, and only a successful answer is used. After any failure
@@ -24,6 +25,7 @@ import msgspec
 from msgspec import Raw, Struct
 
 from kraft_log._clock import monotonic
+from kraft_log.core.consuming.bookmark import LOSS_MARK, Bookmark
 from kraft_log.core.consuming.read_positions import MAY_BE_RECREATED, NO_END, TOPIC_ID, ReadPositions
 from kraft_log.core.consuming.time_spans import TimeSpans, milliseconds_of
 from kraft_log.core.links.sizes import TransferSize
@@ -45,7 +47,7 @@ if TYPE_CHECKING:
     from kraft_log.core.requests.requester import EarlyAttempt
     from kraft_log.core.requests.session import Session
 
-Start: TypeAlias = 'Literal["earliest", "latest"] | int | dt.datetime | Mapping[int, int]'
+Start: TypeAlias = "str | int | dt.datetime | Mapping[int, int]"
 OtherPartitions: TypeAlias = Literal["earliest", "latest", "skip"]
 
 PAGE_BYTES: Final = 2**20
@@ -178,12 +180,16 @@ class Reader:
         follow: bool,
         schema: bool,
     ) -> None:
+        stored = Bookmark.parse(start) if isinstance(start, str) else None
+        if stored is not None:
+            start = stored.offsets = _offsets_within(stored, partition, others)
         if (
             start not in ("earliest", "latest")
             and not isinstance(start, int | Mapping)
             and not hasattr(start, "timestamp")
         ):
-            raise ValueError(f"start must be 'earliest', 'latest', a datetime, an offset or offsets, not {start!r}")
+            kinds = "'earliest', 'latest', a whole position, a datetime, an offset or offsets"
+            raise ValueError(f"start must be {kinds}, not {start!r}")
         if others not in (None, "earliest", "latest", "skip"):
             raise ValueError(f"other_partitions must be 'earliest', 'latest' or 'skip', not {others!r}")
         if others is not None and not isinstance(start, Mapping):
@@ -200,12 +206,18 @@ class Reader:
         self._topic = topic
         self._start = start
         self._others = others
-        self._warns_of_others = others is None and partition is None and isinstance(start, int | Mapping)
+        self._is_resumed = stored is not None
+        self._warns_of_others = (others, partition, stored) == (None, None, None) and isinstance(start, int | Mapping)
         self._only = partition
         self._follows = follow
         self._schema = schema
         self._has_begun = False
         self._positions = ReadPositions(spans)
+        self._bookmark = stored or Bookmark()
+        if stored is None or others is not None or partition is not None:
+            names_partitions = self._others_start is None and isinstance(start, int | Mapping)
+            self._bookmark.covers_all = partition is None and not names_partitions
+        self._first_loss_mark = 0
         self._unread: set[int] = set()
         """The partitions that are to be read from their oldest record, and whose first page has not been read yet.
 
@@ -245,6 +257,15 @@ class Reader:
                 await self._ask_ahead()
         page, self._page = self._page, None
         return page
+
+    def position(self, left_count: int) -> str | None:
+        """Return the position before the last `left_count` records of the page that `next_page` has returned."""
+        if self._positions.spans is not None:
+            raise ValueError("a read with end has no position, because it skips the records of other times")
+        if not self._bookmark.offsets:
+            return None
+        self._bookmark.hand_out(left_count + len(self._page or ()))
+        return self._bookmark.text()
 
     async def _ask_ahead(self) -> None:
         """Send the requests for the next pages, if the cluster has more records and no partition is failing."""
@@ -289,9 +310,20 @@ class Reader:
             if early is not None:
                 early.sent.cancel()
         self._check_topic_id(answer.headers.get(TOPIC_ID))
+        if (loss_mark := int(answer.headers.get(LOSS_MARK, 0))) > self._bookmark.loss_mark:
+            await self._check_bookmark(loss_mark)
+            self._cancel_ahead()  # these pages, and this one, may have records from before the loss
+            return await self._request_page(request)
         if self._session.is_far:
             self._page_size.note(len(answer.body), answer.download_s)
         return answer
+
+    async def _check_bookmark(self, loss_mark: int) -> int:
+        """Raise Refused unless the offsets still mean the same records. Return the topic's number of partitions."""
+        call = CALLS.check_position(self._topic, self._bookmark.check_request(loss_mark))
+        checked = await self._session.ask(call._replace(is_write=False))
+        self._bookmark.on_checked(checked)
+        return len(checked["leader_epochs"])
 
     def _check_topic_id(self, topic_id: str | None) -> None:
         if not self._positions.is_of_topic(topic_id):
@@ -302,16 +334,13 @@ class Reader:
             raise Refused(message, 404, {"error_code": TOPIC_NOT_FOUND, "message": message}) from None
 
     @property
-    def _reads_all(self) -> bool:
-        return self._only is None and (self._others_start is not None or not isinstance(self._start, int | Mapping))
-
-    @property
     def _others_start(self) -> Literal["earliest", "latest"] | None:
         return None if self._others == "skip" else self._others
 
     async def _read_page(self) -> list[Record] | None:
         if not self._has_begun:
             await self._begin()
+        self._bookmark.hand_out(0)
         try:
             if self._behind:
                 return await self._read_behind()
@@ -326,6 +355,7 @@ class Reader:
             if error.code != OFFSET_OUT_OF_RANGE or partition not in self._unread:
                 raise
             self._positions.move(partition, error.details["earliest_offset"])
+            self._bookmark.add(partition, (), error.details["earliest_offset"])
             if partition not in self._positions.offsets:
                 self._behind.remove(partition)
             return []
@@ -341,6 +371,11 @@ class Reader:
         positions = self._positions
         positions.topic_id = None
         self._unread = set()
+        bookmark = self._bookmark
+        if self._is_resumed:
+            partitions_count = await self._check_bookmark(0)
+            if bookmark.covers_all and self._others is None:  # every record of an added partition is new
+                self._start = dict.fromkeys(range(partitions_count), 0) | bookmark.offsets
         ranges: dict[int, range] = {}
         if self._others_start is not None:
             ranges |= await self._ranges_from(self._others_start)
@@ -352,8 +387,13 @@ class Reader:
         if self._warns_of_others:
             self._session.forget_size(self._topic)
             await self._warn_of_others(ranges)
+        self._check_topic_id(bookmark.topic_id if self._is_resumed else None)
+        bookmark.topic_id = positions.topic_id
+        if self._first_loss_mark and not self._is_resumed:
+            await self._check_bookmark(self._first_loss_mark)  # it has no offsets yet, and only learns the epochs
         for partition, wanted in ranges.items():
             positions.begin(partition, wanted.start, wanted)
+            bookmark.offsets[partition] = wanted.start
         if not self._follows:
             self._behind.extend(positions.offsets)
         self._has_begun = True
@@ -402,6 +442,7 @@ class Reader:
         answer = await self._session.request(self._consume_call(request, 0))
         parts = self._parse_partitions(answer)
         self._positions.topic_id = answer.headers.get(TOPIC_ID)
+        self._first_loss_mark = int(answer.headers.get(LOSS_MARK, 0))
         offsets = {wanted["partition_id"]: str(wanted["offset"]) for wanted in request.get("offsets") or ()}
         timestamp = request.get("timestamp")
         usual: str | None = None
@@ -479,16 +520,20 @@ class Reader:
             self._behind.append(partition)
         if (spans := self._positions.spans) is not None:
             records = [record for record in records if record.timestamp in spans.times]
-        return records if following <= end else [record for record in records if record.offset < end]
+        if following > end:
+            records = [record for record in records if record.offset < end]
+        self._bookmark.add(partition, records, min(following, end))
+        return records
 
     async def _read_new(self) -> list[Record]:
         """Wait for the next records of any partition. This is how a reader with `follow` reads.
 
         Partitions that were added to the topic are read too, unless the caller reads only some partitions.
         """
-        if self._reads_all:
+        if self._bookmark.covers_all:
             for partition in range(len(self._positions.offsets), await self._session.size(self._topic)):
                 self._positions.begin(partition, 0, range(NO_END))
+                self._bookmark.offsets[partition] = 0
                 self._unread.add(partition)
         elif self._warns_of_others:
             await self._warn_of_others(self._positions.offsets)
@@ -500,6 +545,7 @@ class Reader:
         for part in parts:
             if part.error_code is None:
                 self._advance(part.partition_id, part.next_offset)
+                self._bookmark.add(part.partition_id, part.records, part.next_offset)
         self._has_more = any(part.next_offset < part.last_stable_offset for part in parts)
         records = list(chain.from_iterable(part.records for part in parts))
         if not records and not is_complete:
@@ -562,6 +608,17 @@ class Reader:
             self._session.change_node()
         if now_s > self._positions.outages[partition].since_s + self._session.timeout_s:
             raise Unavailable(message)
+
+
+def _offsets_within(stored: Bookmark, partition: int | None, others: OtherPartitions | None) -> dict[int, int]:
+    """Return the offsets of a position, or only that of `partition`."""
+    if partition is None:
+        return stored.offsets
+    if partition in stored.offsets:
+        return {partition: stored.offsets[partition]}
+    if others in (None, "skip"):
+        raise ValueError(f"the position has no offset for partition {partition}: pass other_partitions='earliest'")
+    return {}
 
 
 def _request_from(positions: Mapping[int, int], page_bytes: int) -> ConsumeRequest:

@@ -218,6 +218,15 @@ class Routes:
         )
 
     @route
+    def check_position(self, topic: str, body: api_types.PositionCheck) -> Call[api_types.CheckedPosition]:
+        """Check that stored offsets still mean the same records, after a possible restore, recreation or log loss."""
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/positions:check",
+            body=body,
+            shapes=("loss_mark leader_epochs",),
+        )
+
+    @route
     def check_share_group_letter_copy(self, group: str, body: api_types.LetterCopy) -> Call[api_types.CopyCheck]:
         """Check that a record is a true copy of a dead letter's expired job, before you write it again.
 
