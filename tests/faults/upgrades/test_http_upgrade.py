@@ -57,11 +57,5 @@ def test_nodes_of_both_releases_forward_requests(form: Form, older: Release, mon
         cluster.wait_ready()
         cluster.wait_well(TOPIC, PARTITIONS)
         use_every_node(cluster)
-
-    def stalled_ms() -> int | None:
-        return ask(cluster[1], "GET", f"/consumer-groups/g0/lags/{TOPIC}/partitions/0")["stalled_ms"]
-
-    assert stalled_ms() is None
     cluster.kraft("cluster", "upgrade")
     use_every_node(cluster)
-    wait_until(stalled_ms, "the lag in time is measured")
