@@ -65,7 +65,8 @@ class OpenBatch:
         """
         if self._entries is None:
             raise RuntimeError("a batch takes records only inside its `with` block")
-        self._entries.append(to_entry(topic, Message(value, key, headers, partition, timestamp), schema=schema))
+        message = Message(value, key, headers, partition, timestamp)
+        self._entries.append(to_entry(topic, message, schema=schema, is_traced=True))
 
     def _begin(self) -> None:
         if self._member is not None:

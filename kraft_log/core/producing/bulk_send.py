@@ -13,6 +13,7 @@ from kraft_log.core.producing.partition_writer import REQUEST_BYTES_MAX, REQUEST
 from kraft_log.core.producing.pending_writes import RECORD_OVERHEAD_BYTES, Row
 from kraft_log.core.producing.rows import MAY_WRAP_VALUES, to_row
 from kraft_log.core.producing.write_plan import RunSize, gathering_s, progress_of
+from kraft_log.core.tracing import trace_headers, with_trace
 from kraft_log.errors import KraftError, OutcomeUnknown, Progress
 from kraft_log.records import Message, to_bytes, to_document, to_headers
 
@@ -49,6 +50,7 @@ class BulkSend:
         self._session = session
         self._write_run = write_run
         self._schema = schema
+        self._trace = trace_headers()
         self._run_size = RunSize()
         self._begin_run()
 
@@ -75,6 +77,7 @@ class BulkSend:
         count_max = self._step * REQUEST_RECORDS_MAX
         due_s = self._due_s
         is_plain = not self._schema
+        trace = self._trace
         clock = present_clock()
         try:
             for message in messages:
@@ -100,6 +103,9 @@ class BulkSend:
                         size = row.size
                 else:
                     row = self._to_row(message)
+                    size = row.size
+                if trace:
+                    row.headers = with_trace(row.headers, trace)
                     size = row.size
                 rows.append(row)
                 sizes.append(size)

@@ -25,6 +25,7 @@ from kraft_log.core.producing.rows import check_topic, to_row
 from kraft_log.core.producing.write_plan import Layout, PartitionChoice, layout_of
 from kraft_log.core.producing.write_rules import Identities
 from kraft_log.core.runtimes.runtime import Background
+from kraft_log.core.tracing import trace_headers, with_trace
 from kraft_log.errors import KraftError, Progress, Unavailable
 from kraft_log.records import Message, Receipt
 
@@ -111,6 +112,8 @@ class Producer:
     async def send(self, name: str, message: Message, *, schema: bool) -> Receipt:
         """Write one message to the topic `name`, and wait for its outcome. This implements `Client.send`."""
         row, partition = to_row(message, schema=schema)
+        if trace := trace_headers():
+            row.headers = with_trace(row.headers, trace)
         topic = self._topic(name)
         size = row.size
         now_s = monotonic()

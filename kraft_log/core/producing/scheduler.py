@@ -137,7 +137,8 @@ def _encode(message: ScheduledMessage, *, schema: bool) -> bytes:
     if not isinstance(message, ScheduledMessage):
         raise TypeError(f"schedule_many takes ScheduledMessage objects, not a {type(message).__name__}")
     record = Message(message.value, message.key, message.headers, message.partition)
-    entry: dict[str, Any] = dict(to_entry("", record, schema=schema))
+    is_once = message.every_s is None and message.cron is None  # the trace of a repeating schedule would never end
+    entry: dict[str, Any] = dict(to_entry("", record, schema=schema, is_traced=is_once))
     del entry["topic_name"]
     entry.pop("timestamp", None)  # a record that was read has one, but a scheduled record gets the time of its delivery
     for name in ("delay_s", "every_s"):

@@ -11,6 +11,7 @@ import msgspec
 from kraft_log._clock import monotonic
 from kraft_log.core.producing.rows import check_topic, to_row
 from kraft_log.core.requests.session import CALLS
+from kraft_log.core.tracing import trace_headers, with_trace
 from kraft_log.errors import KraftError, Refused
 
 if TYPE_CHECKING:
@@ -21,9 +22,14 @@ if TYPE_CHECKING:
     from kraft_log.records import Message
 
 
-def to_entry(topic: str, message: Message, *, schema: bool) -> AtomicBatchRequestEntry:
-    """Convert a message to an entry of an atomic batch. Raises TypeError or ValueError for an invalid message."""
+def to_entry(topic: str, message: Message, *, schema: bool, is_traced: bool = False) -> AtomicBatchRequestEntry:
+    """Convert a message to an entry of an atomic batch. Raises TypeError or ValueError for an invalid message.
+
+    With `is_traced`, the entry gets the headers of the caller's trace.
+    """
     row, partition = to_row(message, schema=schema)
+    if is_traced and (trace := trace_headers()):
+        row.headers = with_trace(row.headers, trace)
     entry: AtomicBatchRequestEntry = {"topic_name": check_topic(topic)}
     if row.value is not None and schema:
         # The text goes into the request as it is, so it must be one JSON document. Data without a type is encoded.
