@@ -24,6 +24,7 @@ from api.http.protocol.media import JSON, MSGPACK, NDJSON
 from api.http.routes import routes
 from api.http.routing.path_templates import PATH_PARTS
 from api.http.routing.route import Route, by_media_type
+from api.http.streams.stream import HEARTBEAT_S
 
 PACKAGE: Final = Path(__file__).resolve().parent.parent / "kraft_log"
 GENERATED: Final = "Generated from the routes in api/http/ by `scripts/check --fix`: do not edit."
@@ -54,7 +55,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Literal
 
-from kraft_log.core.protocol.calls import Call, build, route, segment
+from kraft_log.core.protocol.calls import Call, build, has_fixed_start, route, segment
 
 if TYPE_CHECKING:
     from kraft_log import api_types
@@ -194,6 +195,7 @@ def _method(declared: Route, types: Types) -> str:
     media_type, kind = (JSON, None) if content is None else _content(content)
     arguments += [f"accept={media_type!r}"] * (media_type != JSON)
     arguments += ["is_write=True"] * declared.changes_state + ["is_repeatable=False"] * (not declared.may_be_repeated)
+    arguments += ["is_repeatable=has_fixed_start(last_event_id or offset, timestamp, until)"] * declared.is_stream
     arguments += _wait(declared, {field.encode_name for field in query})
     arguments.append(f"shapes={_answer_shapes(content)!r}")
     about = "" if "\n" in declared.about else declared.about
@@ -251,6 +253,8 @@ def _wait(declared: Route, query_names: set[str]) -> list[str]:
     """The `timeout` of a route that reads records is that of a long poll."""
     if declared.quota is None or "CONSUMER" not in declared.quota.name:
         return []
+    if declared.is_stream:  # a healthy stream is silent only until its next heartbeat, and an endless one is a mistake
+        return [f"wait_s=min({HEARTBEAT_S}, (timeout or 0) / 1000) if timeout or not max_records else {HEARTBEAT_S}"]
     if "timeout" in query_names:
         return ["wait_s=(timeout or 0) / 1000"]
     has_timeout = declared.has_json_body and any(field.name == "timeout" for field in _fields(declared.body))

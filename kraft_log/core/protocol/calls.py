@@ -180,6 +180,11 @@ def build(request: str, query: Mapping[str, object] | None = None, body: object 
     return Call(method, target, content, **{"is_write": method != "GET", **fields})
 
 
+def has_fixed_start(offset: str | None, timestamp: int | None, until: int | None) -> bool:
+    """Return whether a stream may be requested again. One from `latest` would skip the records of the lost response."""
+    return (timestamp, until) != (None, None) if offset is None else "latest" not in offset
+
+
 class _Blocking(Protocol):
     def run_blocking(self, call: Call[T]) -> T: ...
 

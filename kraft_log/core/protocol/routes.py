@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Literal
 
-from kraft_log.core.protocol.calls import Call, build, route, segment
+from kraft_log.core.protocol.calls import Call, build, has_fixed_start, route, segment
 
 if TYPE_CHECKING:
     from kraft_log import api_types
@@ -2335,7 +2335,8 @@ class Routes:
                 "lastEventId": last_event_id,
             },
             accept="application/x-ndjson",
-            wait_s=(timeout or 0) / 1000,
+            is_repeatable=has_fixed_start(last_event_id or offset, timestamp, until),
+            wait_s=min(15.0, (timeout or 0) / 1000) if timeout or not max_records else 15.0,
             shapes=(),
         )
 
@@ -2386,7 +2387,8 @@ class Routes:
                 "lastEventId": last_event_id,
             },
             accept="application/x-ndjson",
-            wait_s=(timeout or 0) / 1000,
+            is_repeatable=has_fixed_start(last_event_id or offset, timestamp, until),
+            wait_s=min(15.0, (timeout or 0) / 1000) if timeout or not max_records else 15.0,
             shapes=(),
         )
 

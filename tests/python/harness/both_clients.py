@@ -79,6 +79,7 @@ class LossyProxy:
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
         self._sockets = [self._listener]
+        self._silenced = set()
         threading.Thread(target=self._accept, daemon=True).start()
 
     def _accept(self):
@@ -105,8 +106,14 @@ class LossyProxy:
     def _copy_answers(self, client, node, is_doomed):
         with contextlib.suppress(OSError):
             while (chunk := node.recv(2**16)) and not is_doomed.is_set():
-                client.sendall(chunk)
-            client.shutdown(socket.SHUT_RDWR)
+                if client not in self._silenced:
+                    client.sendall(chunk)
+            if client not in self._silenced:
+                client.shutdown(socket.SHUT_RDWR)
+
+    def fall_silent(self):
+        """Pass no more answers on the present connections, but keep them open. New connections work."""
+        self._silenced.update(self._sockets)
 
     def close(self):
         for connection in self._sockets:
