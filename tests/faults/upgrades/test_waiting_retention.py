@@ -57,4 +57,4 @@ def test_an_upgrade_and_a_rollback_keep_all_records_and_the_upgrade_names_idle_q
     assert "`kraft group delete QUEUE`:\n  forgotten: jobs\n" in warning
     ask(nodes[0], "PUT", "/broker-configs/log.retention.ms", {"value": "1"}, status=(204,))
     wait_until(lambda: "queue forgotten keeps records of topic jobs" in cluster.kraft("status"), "the notice")
-    wait_until(lambda: starts() == [0, 0, 9], "only the topic without a queue has expired")
+    wait_until(lambda: starts() == [0, 0, 12], "only the topic without a queue has expired")
