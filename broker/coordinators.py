@@ -11,6 +11,7 @@ from broker.groups.host import GroupHost
 from broker.groups.lag.watch import StandstillWatch
 from broker.groups.leaves import Leaves
 from broker.groups.log_loss_watch import LogLossWatch
+from broker.groups.missing_offset_watch import MissingOffsetWatch
 from broker.groups.retention_watch import OvertakenGroups, StartAnnouncer
 from broker.node_context import NodeContext
 from broker.record_counts import RecordCounter
@@ -45,6 +46,7 @@ class Coordinators:
         self.start_announcer = StartAnnouncer(node, self.calls)
         self.overtaken_groups = OvertakenGroups(node, self.groups, self.calls)
         self.standstill_watch = StandstillWatch(node, self.groups, self.calls)
+        self.missing_offset_watch = MissingOffsetWatch(node, self.groups, self.standstill_watch.unread_records)
         self.transactions = TransactionHost(node, node.config.transactions, self.calls, self.producer_ids)
         self.participant = Participant(node, self.transactions, self.groups, self.calls)
         self.transaction_search = TransactionSearch(node, self.transactions, self.calls, authorizer)

@@ -39,6 +39,8 @@ class CommittedOffset(NamedTuple):
     (`mirrored_offsets.py`)."""
     topic_id: UUID | None = None
     """The id of the topic in which the offset was committed (S17). It is None if stored before metadata version 6."""
+    checked_count: int = 0
+    """How many partitions of the topic the group has been checked for (`missing_offsets.py`), or 0 if unknown."""
 
 
 class OffsetsToCommit(NamedTuple):
@@ -73,10 +75,11 @@ def first_error(result: ChangeResult) -> ErrorCode:
 class GroupOffsets:
     """One group's offsets by topic and partition."""
 
-    __slots__ = ("_by_topic", "memory_bytes")
+    __slots__ = ("_by_topic", "_checked_counts", "memory_bytes")
 
     def __init__(self) -> None:
         self._by_topic: dict[str, dict[int, CommittedOffset]] = {}
+        self._checked_counts: dict[str, int] = {}
         self.memory_bytes = 0
 
     def __len__(self) -> int:
@@ -97,10 +100,15 @@ class GroupOffsets:
     def get(self, partition: TopicPartition) -> CommittedOffset | None:
         return self._by_topic.get(partition.topic, {}).get(partition.partition)
 
+    def checked_count(self, topic: str) -> int:
+        """Return the highest `checked_count` that an offset in the topic has had, or 0 if the group has none there."""
+        return self._checked_counts.get(topic, 0)
+
     def commit(self, partition: TopicPartition, committed: CommittedOffset) -> None:
         topic, index = partition
         if topic not in self._by_topic:
             self._by_topic[topic] = {}
+            self._checked_counts[topic] = 0
             self.memory_bytes += OFFSETS_TOPIC_BYTES + len(topic)
         partitions = self._by_topic[topic]
         if index not in partitions:
@@ -108,6 +116,8 @@ class GroupOffsets:
         elif committed.metadata != partitions[index].metadata:
             self.memory_bytes += len(committed.metadata) - len(partitions[index].metadata)
         partitions[index] = committed
+        if committed.checked_count > self._checked_counts[topic]:  # noqa: PLR1730 - each commit would pay for a call
+            self._checked_counts[topic] = committed.checked_count
 
     def forget(self, partition: TopicPartition) -> None:
         """Remove an offset, if any."""
@@ -117,6 +127,7 @@ class GroupOffsets:
             if not partitions:
                 self.memory_bytes -= OFFSETS_TOPIC_BYTES + len(partition.topic)
                 del self._by_topic[partition.topic]
+                del self._checked_counts[partition.topic]
 
     def of_topics(self, names: Iterable[str]) -> list[TopicPartition]:
         """The partitions of these topics that have an offset."""

@@ -7,9 +7,9 @@ names a group. Other keys belong to the newer kinds of groups, which `kinds.py` 
 Invalid bytes raise DecodeError.
 
 Values are read up to version 4. An offset is written in version 4, with Kafka's tagged field for its topic's id (S17).
-Further tagged fields, which Kafka's tools skip, mark an offset of a partition with a log loss (G4), and a group's own
-offset in a mirrored topic (M4). An offset that needs no tagged field is written in version 3, or in version 1 if it has
-its own expiry.
+Further tagged fields, which Kafka's tools skip, mark an offset of a partition with a log loss (G4) and a group's own
+offset in a mirrored topic (M4), and count the topic's checked partitions (G9). An offset that needs no tagged field is
+written in version 3, or in version 1 if it has its own expiry.
 """
 
 import struct
@@ -36,6 +36,8 @@ _VALUE_START: Final = struct.Struct(">hqih")
 _TIMESTAMP: Final = struct.Struct(">q")
 _TAGGED_VALUE_START: Final = struct.Struct(">hqiB")
 _TAGGED_VALUE_END: Final = struct.Struct(">qBBB16s")  # the timestamp, one tagged field, its tag, its size, the topic id
+_CHECKED_VALUE_END: Final = struct.Struct(">qBBB16sBBi")  # the same with a second tagged field, the checked count
+_CHECKED_COUNT_TAG: Final = 103
 _SHORT_TEXT_BYTES_MAX: Final = 126
 """The longest string whose length takes one byte in a flexible version."""
 
@@ -61,6 +63,7 @@ class OffsetCommitValue(Message, frozen=True):
     tagged_expire_timestamp: Annotated[Int64, since(4), tag(101)] = -1
     """The expiry time of a commit in version 4, which lacks the field `expire_timestamp`."""
     is_own: Annotated[bool, since(4), tag(102)] = False
+    checked_count: Annotated[Int32, since(4), tag(_CHECKED_COUNT_TAG)] = 0
 
 
 class GroupMetadataKey(Message, frozen=True):
@@ -135,22 +138,28 @@ def offset_record(group_id: str, partition: TopicPartition, committed: Committed
     key = b"".join((start, group, _LENGTH.pack(len(topic)), topic, _PARTITION.pack(partition.partition)))
     if committed is None:
         return LogRecord(key, None)
-    offset, leader_epoch, metadata, committed_at_ms, expires_at_ms, cut_epoch, is_own, topic_id = committed
+    offset, leader_epoch, metadata, committed_at_ms, expires_at_ms, cut_epoch, is_own, topic_id, count = committed
     text = metadata.encode()
     if cut_epoch >= 0 or is_own or expires_at_ms is not None or len(text) > _SHORT_TEXT_BYTES_MAX:
         return LogRecord(key, _encode_offset(committed))
     if topic_id is None:
+        if count:
+            return LogRecord(key, _encode_offset(committed))
         start = _VALUE_START.pack(OFFSET_VALUE_VERSION, offset, leader_epoch, len(text))
         return LogRecord(key, start + text + _TIMESTAMP.pack(committed_at_ms))
     start = _TAGGED_VALUE_START.pack(OFFSET_VALUE_VERSION_WITH_TAGS, offset, leader_epoch, len(text) + 1)
-    return LogRecord(key, start + text + _TAGGED_VALUE_END.pack(committed_at_ms, 1, 0, 16, topic_id.bytes))
+    if count:
+        end = _CHECKED_VALUE_END.pack(committed_at_ms, 2, 0, 16, topic_id.bytes, _CHECKED_COUNT_TAG, 4, count)
+    else:
+        end = _TAGGED_VALUE_END.pack(committed_at_ms, 1, 0, 16, topic_id.bytes)
+    return LogRecord(key, start + text + end)
 
 
 def _encode_offset(committed: CommittedOffset) -> bytes:
-    offset, leader_epoch, metadata, committed_at_ms, expires_at_ms, cut_epoch, is_own, topic_id = committed
+    offset, leader_epoch, metadata, committed_at_ms, expires_at_ms, cut_epoch, is_own, topic_id, count = committed
     expiry = -1 if expires_at_ms is None else expires_at_ms
-    if cut_epoch >= 0 or is_own or topic_id is not None:
-        tagged = topic_id or NO_UUID, cut_epoch, expiry, is_own
+    if cut_epoch >= 0 or is_own or topic_id is not None or count:
+        tagged = topic_id or NO_UUID, cut_epoch, expiry, is_own, count
         value = OffsetCommitValue(offset, leader_epoch, metadata, committed_at_ms, -1, *tagged)
         return encode_versioned(value, OFFSET_VALUE_VERSION_WITH_TAGS)
     version = OFFSET_VALUE_VERSION if expires_at_ms is None else OFFSET_VALUE_VERSION_WITH_EXPIRY
@@ -194,4 +203,5 @@ def _committed(value: OffsetCommitValue) -> CommittedOffset:
         cut_epoch=value.cut_epoch,
         is_own=value.is_own,
         topic_id=None if value.topic_id == NO_UUID else value.topic_id,
+        checked_count=value.checked_count,
     )

@@ -23,6 +23,7 @@ RELEASED = {
         GUARDED_LETTER_TOPICS
         MIRRORED_QUEUES
         DELETED_POSITIONS
+        MISSING_OFFSETS
     """,
 }
 DECLARED = {name: version for name, version in vars(features).items() if name.isupper()}

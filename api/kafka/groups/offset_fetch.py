@@ -3,6 +3,8 @@
 After a partition's log may have lost records, a commit may have to move back (G4). While a requested offset is being
 checked for that, its group answers COORDINATOR_LOAD_IN_PROGRESS, which every client retries.
 
+An added partition has the offset 0 at once (G9), because a consumer may get the partition before the log has that 0.
+
 What the versions add:
 - 2: a null list selects all topics of the group, and the whole request can have an error.
 - 3: the throttle time. 5: leader epochs. 6: the flexible encoding.
@@ -25,6 +27,7 @@ from api.kafka.lists.in_parts import InParts
 from api.kafka.order.request_scope import Scope, State
 from api.kafka.rights.needs import AuthorizationResult, Remainder, divide
 from api.kafka.rights.rights import Rights
+from broker.groups.missing_offsets import added_partitions
 from broker.groups.offsets import CommittedOffset, GroupOffsets, TopicPartition
 from broker.groups.shard import GroupShard
 from broker.now_or_later import NowOrLater, result_of
@@ -51,6 +54,7 @@ ERROR_SINCE: Final = 2
 MANY_SINCE: Final = 8
 IDS_SINCE: Final = 10
 NOTHING: Final = CommittedOffset(NO_OFFSET)
+START: Final = CommittedOffset(0)
 
 
 class _TopicQuery(NamedTuple):
@@ -173,9 +177,14 @@ def _group(
     wanted = list(_topic_queries(image, version, offsets, query.topics))
     if any(_waits_for_log_loss(shard, image, offsets, topic) for topic in wanted):
         return OffsetFetchResponseGroup(query.group_id, error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
-    topics = [
-        OffsetFetchResponseTopics(topic.name, topic.topic_id, _partitions(offsets, unstable, topic)) for topic in wanted
-    ]
+    topics = []
+    for topic in wanted:
+        added = () if group is None else added_partitions(group, topic.name, image)
+        partitions = _partitions(offsets, unstable, added, topic)
+        topics.append(OffsetFetchResponseTopics(topic.name, topic.topic_id, partitions))
+        present = offsets.by_topic.get(topic.name)
+        if present and not present.keys() >= set(topic.partitions):
+            shard.offsets.on_offsets_missing(query.group_id)
     return OffsetFetchResponseGroup(query.group_id, topics)
 
 
@@ -205,10 +214,10 @@ def _topic_queries(
 
 
 def _partitions(
-    offsets: GroupOffsets, unstable: Collection[TopicPartition], query: _TopicQuery
+    offsets: GroupOffsets, unstable: Collection[TopicPartition], added: Collection[int], query: _TopicQuery
 ) -> list[OffsetFetchResponsePartitions]:
     committed: Mapping[int, CommittedOffset] = {} if query.error else offsets.by_topic.get(query.name, {})
-    found = ((index, committed.get(index, NOTHING)) for index in query.partitions)
+    found = ((index, committed.get(index, START if index in added else NOTHING)) for index in query.partitions)
     return [
         OffsetFetchResponsePartitions(index, NO_OFFSET, error_code=ErrorCode.UNSTABLE_OFFSET_COMMIT)
         if (query.name, index) in unstable

@@ -147,6 +147,12 @@ class Standstill:
         return not self.is_known or self.waiting_since_ms is not None
 
     @property
+    def may_lack_offset(self) -> bool:
+        """Whether the group has no commit here, and the partition may be empty (G9)."""
+        unread = self.unread
+        return self.committed is None and unread is not None and unread.is_at_start and unread.waits is False
+
+    @property
     def unread_offset(self) -> int | None:
         """The offset of the first record that waits, as far as it is known."""
         return self.position if self.unread is None else self.unread.offset

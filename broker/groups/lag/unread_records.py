@@ -64,6 +64,11 @@ class FindUnread(BrokerCall[list[Unread | None]], frozen=True):
 OnResponse = Callable[[Unread | None], object]
 
 
+def end_question(topic_id: UUID, partition: int) -> Question:
+    """Return a question whose response has the high watermark as `position`, and `is_at_start` if the log is empty."""
+    return Question(topic_id, partition, position=None, previous=None, client_id=None, was_told=False)
+
+
 class UnreadRecords:
     """Finds first unread records in any partition, and serves `FindUnread` for those that this broker leads."""
 

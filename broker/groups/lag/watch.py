@@ -73,7 +73,7 @@ class StandstillWatch:
         self.omitted_count = 0
         """How many groups the last round has left out because of `PARTITIONS_MAX`."""
         groups.on_groups_loaded = self._is_due.set
-        groups.on_last_leave = self._on_last_leave
+        groups.on_last_leave.append(self._on_last_leave)
         groups.on_deleted = self._on_deleted
 
     # ---- rounds
@@ -136,6 +136,8 @@ class StandstillWatch:
         for _, group_id, watched in observed:
             timeout_ms = stuck_timeout_ms(group_id, self._node.image)
             watched.find_stuck(timeout_ms)
+            if any(standstill.may_lack_offset for standstill in watched.standstills.values()):
+                self._groups.on_offsets_missing(group_id)
             if timeout_ms > 0:
                 pause_s = min(pause_s, timeout_ms / 1000 / ROUNDS_PER_TIMEOUT)
             await pace.pause_if_due()

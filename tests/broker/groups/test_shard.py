@@ -329,7 +329,7 @@ async def test_s17_the_next_coordinator_drops_the_offsets_of_a_topic_that_was_cr
     stamp_of = prepared_offsets.Stamp
     with pytest.MonkeyPatch.context() as earlier:
         if is_committed_before_upgrade:  # offsets were stored without their topics' ids
-            earlier.setattr(prepared_offsets, "Stamp", lambda *fields: stamp_of(*fields[:-1], None))
+            earlier.setattr(prepared_offsets, "Stamp", lambda *fields: stamp_of(*fields[:2], None, 0))
         driven.commit(5)
     driven.log.commit()
     if is_committed_before_upgrade:
