@@ -3,7 +3,7 @@
 This module imports nothing else of `archive`, because the coordinators import it on every node.
 """
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 
 class UnfinishedJobs(Struct, frozen=True, array_like=True, gc=False):
@@ -50,3 +50,7 @@ class GroupOffset(Struct, frozen=True, array_like=True, gc=False):
     metadata: str = ""
     queue: QueueCopy | None = None
     """The rest of a share group's state in this partition. It is None for a consumer group."""
+
+    def without_secrets(self) -> "GroupOffset":
+        """Return the offset without the key that seals the queue's dead letters."""
+        return self if self.queue is None else structs.replace(self, queue=structs.replace(self.queue, letters=None))

@@ -275,6 +275,20 @@ class ShareCoordinatorDriver:
         group = self.group(group_id)
         return {partition: start for partition in offsets if (start := _present_start(group, partition)) is not None}
 
+    async def copy_states(
+        self, group_id: str, states: Mapping[SharedPartition, ShareState], requester: Identity | None
+    ) -> None:
+        """Give the group the whole states of a mirror's source, unless it has its own or is ahead of them (M4).
+
+        A start may move back, to a job that is unfinished at the source again because its dead letter was retried.
+        """
+
+        def is_kept(group: ShareGroup, partition: SharedPartition) -> bool:
+            present = _present_start(group, partition)
+            return present is not None and (present.is_own or present.offset > states[partition].next_offset)
+
+        await self.restore(group_id, states, requester, None, is_kept=is_kept)
+
     async def restore(
         self,
         group_id: str,
@@ -284,14 +298,14 @@ class ShareCoordinatorDriver:
         *,
         keeps_letters: bool = False,
         only_forward: bool = False,
-        is_kept: Callable[[ShareGroup, SharedPartition], bool] = lambda _group, _partition: False,
+        is_kept: Callable[[ShareGroup, SharedPartition], bool] | None = None,
         skipping: Collection[SharedPartition] = (),
         check: Callable[[], None] = lambda: None,
     ) -> None:
         """Replace the group's states in these partitions, as `ShareCoordinator.reset` describes.
 
-        With `only_forward`, a partition keeps its state if the group has already reached the new start offset (M4), or
-        if `is_kept` returns True for it. With `keeps_letters`, the change waits for unwritten dead letters.
+        With `only_forward`, a partition keeps its state if the group has already reached the new start offset (M4).
+        So does one for which `is_kept` returns True. With `keeps_letters`, the change waits for unwritten dead letters.
         `skipping` and `check` are those of `reset`.
         """
         topics = self._context.node.image.topics
@@ -324,7 +338,9 @@ class ShareCoordinatorDriver:
             chosen = plans
             group = core.groups.get(group_id)
             if only_forward and group is not None:
-                chosen = _forward_plans(group, plans, is_kept)
+                chosen = _forward_plans(group, chosen)
+            if is_kept is not None and group is not None:
+                chosen = {partition: plan for partition, plan in chosen.items() if not is_kept(group, partition)}
             core.reset(group_id, chosen, presets, self._position(group_id), now)
 
         series = "only forward" if only_forward else None  # a mirror sends one every second
@@ -559,18 +575,15 @@ async def _note_progress(group: ShareGroup, views: list[PartitionView], pace: Pa
 
 
 def _forward_plans(
-    group: ShareGroup,
-    plans: Mapping[SharedPartition, PlannedReset],
-    is_kept: Callable[[ShareGroup, SharedPartition], bool],
+    group: ShareGroup, plans: Mapping[SharedPartition, PlannedReset]
 ) -> dict[SharedPartition, PlannedReset]:
-    """Return the plans whose start offset the group has not reached yet (M4), except where `is_kept` returns True."""
+    """Return the plans whose start offset the group has not reached yet (M4)."""
     starts = {partition: state.start_offset for partition, state in group.partitions()}
     forward = {}
     for partition, plan in plans.items():
         is_reached = partition in starts and starts[partition] >= plan.wanted.start_offset
-        if is_reached or is_kept(group, partition):
-            continue
-        forward[partition] = plan
+        if not is_reached:
+            forward[partition] = plan
     return forward
 
 

@@ -238,7 +238,7 @@ async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> dict[str
             if (end := ends.get((position.topic, position.partition))) is not None
         ]
         try:
-            for call in (*_commits(group_id, kept), *_queue_restores(group_id, kept)):
+            for call in (*_commits(group_id, kept), *queue_restores(group_id, kept)):
                 ask_in_parts(own, call, patient=True)
         except RequestFailure as failure:
             if failure.status not in _REFUSALS:
@@ -266,10 +266,13 @@ def _commits(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[Cal
         yield commit_call(group_id, {"offsets": some})
 
 
-def _queue_restores(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[Call[object]]:
+def queue_restores(
+    group_id: str, kept: list[tuple[GroupOffset, int]], *, is_copy: bool = False
+) -> Iterator[Call[object]]:
     """Yield the calls that restore a share group's queues, and nothing for a consumer group.
 
-    `kept` pairs each offset with the end of its partition's copy. Jobs beyond that end are left out.
+    `kept` pairs each offset with the end of its partition's copy. Jobs beyond that end are left out. `is_copy` is for a
+    mirror, whose states replace none that the group has set in this cluster.
     """
     partitions: list[RestoredPartition] = []
     entries_count = 0
@@ -297,6 +300,8 @@ def _queue_restores(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Itera
             body: ShareGroupRestore = {"partitions": partitions, "has_presets": queue.has_presets}
             if not queue.has_preset_delays:
                 body["has_preset_delays"] = False
+            if is_copy:
+                body = {"partitions": partitions, "is_copy": True}
             yield queue_restore_call(group_id, body)
             partitions = []
             entries_count = 0

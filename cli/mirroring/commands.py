@@ -238,8 +238,8 @@ def promote(
     of two seconds. Otherwise it copies the last records and the groups' offsets. You can run it while `kraft mirror`
     is running, and you can repeat it.
 
-    It also refuses while a share group would lose its dead-letter queue. To accept that, give the group an empty
-    errors.deadletterqueue.topic.name here.
+    It also refuses while a share group would lose its dead-letter queue, or dead letters that wait at a Kraft source.
+    So name a queue's dead-letter topic together with its topics.
 
     \b
       kraft mirror promote --from kafka:9092 orders payments

@@ -21,7 +21,7 @@ from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.requests.session import CALLS
-from metadata.group_configs import CREATE_DEAD_LETTER_TOPICS, DEAD_LETTER_TOPIC, SHARE_START, find_config
+from metadata.group_configs import CREATE_DEAD_LETTER_TOPICS, DEAD_LETTER_TOPIC, find_config
 from metadata.topic_configs import TAKES_DEAD_LETTERS, ConfigSource
 from wire.errors import ErrorCode
 from wire.messages import ApiKey, config_resources
@@ -42,7 +42,7 @@ A preset counts, because the group may be running with it, or an operator has ch
 """
 
 
-class _ValueHere(NamedTuple):
+class ValueHere(NamedTuple):
     value: str | None
     source: str
 
@@ -64,9 +64,9 @@ class GroupSettingsFollower:
         """The dead-letter topic of each group, from when its name is copied until it is looked for here."""
         self._due_s = 0.0
 
-    def start_of(self, group_id: str) -> str | None:
-        """The `share.auto.offset.reset` of a share group at the source; None if its settings were not copied."""
-        return self._followed.get(group_id, {}).get(SHARE_START)
+    def at_source(self, group_id: str) -> Mapping[str, str]:
+        """Return the settings of a share group at the source, or nothing if they were not copied."""
+        return self._followed.get(group_id, {})
 
     async def follow(self, share_ids: Collection[str], *, is_last: bool) -> None:
         """Copy the settings of these share groups, and of all selected groups that have settings at the source.
@@ -120,7 +120,7 @@ class GroupSettingsFollower:
             self.dropping.pop(group_id, None)
             return
         try:
-            values_here = await self._read_here(group_id)
+            values_here = await self.read_here(group_id)
         except Failure as failure:
             if is_share and wanted.values.get(DEAD_LETTER_TOPIC) and failure.exit_code is not ExitCode.UNAVAILABLE:
                 self.dropping[group_id] = Failure(f"failed jobs may be dropped here, because {failure.message}")
@@ -192,12 +192,12 @@ class GroupSettingsFollower:
             return failure.exit_code is not ExitCode.NOT_FOUND
         return True
 
-    def _changes(self, group_id: str, wanted: FollowedSettings, values_here: dict[str, _ValueHere]) -> dict[str, str]:
+    def _changes(self, group_id: str, wanted: FollowedSettings, values_here: dict[str, ValueHere]) -> dict[str, str]:
         """Return the settings to write for a group, and warn of each different value that the group keeps instead."""
         earlier = self._followed.get(group_id, {})
         changes = {}
         for key, value in wanted.values.items():
-            here = values_here.get(key, _ValueHere(find_config(key).default, ConfigSource.DEFAULT))
+            here = values_here.get(key, ValueHere(find_config(key).default, ConfigSource.DEFAULT))
             if here.source in _OF_THE_GROUP and here.value not in (value, earlier.get(key)):
                 self._troubles.warn_once(
                     f"group {group_text(group_id)} keeps {key}={here.value}, which it has here already, but at the "
@@ -207,8 +207,9 @@ class GroupSettingsFollower:
                 changes[key] = value
         return changes
 
-    async def _read_here(self, group_id: str) -> dict[str, _ValueHere]:
+    async def read_here(self, group_id: str) -> dict[str, ValueHere]:
+        """Return a group's settings in this cluster, or nothing if no URL can hold the group's name."""
         if not fits_into_path(group_id):
             return {}
         rows = (await self._target.read(CALLS.list_group_configs(group_id)))["data"]
-        return {row["name"]: _ValueHere(row["value"], row["source"]) for row in rows}
+        return {row["name"]: ValueHere(row["value"], row["source"]) for row in rows}

@@ -4,16 +4,21 @@ Invariants:
 - M4: an offset is capped at the end of the copy, so that the group skips no record that it has not read. The
   coordinator takes the offset only if it moves the group forward, and if the group has neither members in this cluster
   nor an offset that was set here. The command reports the offsets that stay different.
+- M5: from a source that is Kraft, the last round of a run also copies each share group's whole state.
 - M3: a copied offset has no leader epoch, because with the source's epoch a Java consumer would read nothing.
 """
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from msgspec import DecodeError, msgpack
+
+from archive.group_offsets import GroupOffset, QueueCopy
 from broker.steps import runs
 from cli.backups.group_requests import group_text, offsets_at_once
+from cli.backups.state_restore import queue_restores
 from cli.client.cluster_partitions import key_of
 from cli.client.http_client import RequestFailure
 from cli.mirroring.feed import PartitionFeed
@@ -26,9 +31,10 @@ from cli.terminal.failure import ExitCode, Failure
 from kraft_log.api_types import GroupOffsetsCopy, KeptOffset, OffsetCopy
 from kraft_log.core.protocol.error_codes import GROUP_NOT_EMPTY
 from kraft_log.core.requests.session import CALLS
+from metadata import features
 from metadata.group_configs import SHARE_START
 from wire.messages import ApiKey
-from wire.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequest, RequestGroup
+from wire.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequest, RequestGroup, ResponseGroup
 from wire.messages.list_groups import ListedGroup, ListGroupsRequest
 from wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 
@@ -66,6 +72,8 @@ class SourceGroup(NamedTuple):
     offsets: dict[Key, SourceOffset]
     unstarted: list[Key]
     """The partitions that a share group reads, and for which the source has stored no start offset."""
+    queues: Mapping[Key, QueueCopy] = {}
+    """A share group's whole states. Only Kraft tells them, and only the last round asks for them."""
 
 
 class GroupCopier:
@@ -84,7 +92,7 @@ class GroupCopier:
         self._troubles = troubles
         self._feeds = feeds
         self._is_selected = is_selected
-        self._settings = GroupSettingsFollower(source, target, troubles, is_selected)
+        self.settings = GroupSettingsFollower(source, target, troubles, is_selected)
         self._differences = OffsetDifferences(troubles)
         self._sent: dict[str, dict[Key, int]] = {}
         """The offsets that were last sent to this cluster, by group, whether the cluster took them or not."""
@@ -122,12 +130,10 @@ class GroupCopier:
         # A group that this round skips keeps its failure, which would otherwise be reported as ended.
         self._failures |= {subject: earlier[subject] for name in self._due_s if (subject := _subject(name)) in earlier}
         try:
-            await self._settings.follow(
-                {name for name, group in self.groups.items() if group.is_share}, is_last=is_last
-            )
+            await self.settings.follow({name for name, group in self.groups.items() if group.is_share}, is_last=is_last)
         except Failure as failure:
             self._failures[ALL_SETTINGS] = failure
-        for name, dropping in self._settings.dropping.items():
+        for name, dropping in self.settings.dropping.items():
             self._failures[f"the dead letters of {_subject(name)}"] = dropping
         try:
             await self._commit_all([group for name, group in self.groups.items() if name not in self._due_s])
@@ -147,8 +153,17 @@ class GroupCopier:
         return sorted(name for name in self._listed if _subject(name) in self._failures)
 
     def share_groups(self) -> list[str]:
-        """Return the printable names of the share groups that have offsets in mirrored partitions."""
-        return sorted(group_text(name) for name, group in self.groups.items() if group.is_share and group.offsets)
+        """Return the printable names of the share groups of which only the start offsets can be copied."""
+        return sorted(
+            group_text(name)
+            for name, group in self.groups.items()
+            if group.is_share and group.offsets and not (group.queues and self.copies_states)
+        )
+
+    @property
+    def copies_states(self) -> bool:
+        """Whether this cluster takes the whole states of share groups."""
+        return self._target.metadata_version >= features.MIRRORED_QUEUES
 
     def capped_groups(self) -> list[str]:
         """Return the printable names of the stopped groups that have read further at the source than the mirror has."""
@@ -196,7 +211,7 @@ class GroupCopier:
             if answer.error_code:
                 raise refusal(answer.error_code, needs=_NEEDS)
             listed = [group for group in answer.groups if self._is_selected(group.group_id)]
-            found += await self._read_share_offsets(broker_id, list(filter(_is_share, listed)))
+            found += await self._read_share_offsets(broker_id, list(filter(_is_share, listed)), wants_states=is_last)
             for is_stopped in (True, False):
                 some = [group for group in listed if _is_stopped(group) is is_stopped and not _is_share(group)]
                 found += await self._read_offsets(broker_id, some, are_stable=is_last and is_stopped)
@@ -226,11 +241,15 @@ class GroupCopier:
                 found.append(self._group_of(group, fetched.error_code, entries))
         return found
 
-    async def _read_share_offsets(self, broker_id: int, listed: Sequence[ListedGroup]) -> list[SourceGroup]:
+    async def _read_share_offsets(
+        self, broker_id: int, listed: Sequence[ListedGroup], *, wants_states: bool
+    ) -> list[SourceGroup]:
         found = []
         for some in runs(listed, GROUPS_AT_ONCE):
             by_id = {group.group_id: group for group in some}
-            request = DescribeShareGroupOffsetsRequest([RequestGroup(group_id, None) for group_id in by_id])
+            request = DescribeShareGroupOffsetsRequest(
+                [RequestGroup(group_id, None, wants_states) for group_id in by_id]
+            )
             answer = await self._source.connection(broker_id).ask(ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS, request)
             for described in answer.groups:
                 entries = (
@@ -238,7 +257,8 @@ class GroupCopier:
                     for topic in described.topics
                     for at in topic.partitions
                 )
-                found.append(self._group_of(by_id[described.group_id], described.error_code, entries))
+                group = self._group_of(by_id[described.group_id], described.error_code, entries)
+                found.append(group._replace(queues=_states_in(described, group.offsets)))
         return found
 
     def _group_of(self, listed: ListedGroup, error_code: int, entries: Iterable[_Entry]) -> SourceGroup:
@@ -299,7 +319,7 @@ class GroupCopier:
         if not group.unstarted or ALL_SETTINGS in self._failures:
             return {}
         sent = self._sent.setdefault(group.group_id, {})
-        start = self._settings.start_of(group.group_id)
+        start = self.settings.at_source(group.group_id).get(SHARE_START)
         mirrors = {
             key: feed.mirror
             for key in group.unstarted
@@ -319,6 +339,7 @@ class GroupCopier:
         kept = dict[Key, KeptOffset]()
         sent: dict[Key, int] = {}
         try:
+            await self._send_states(group, offsets)
             for some in runs(offsets.items(), offsets_at_once(group_id)):
                 kept |= await self._send(group, some)
                 sent.update((key, copy.offset) for key, copy in some)
@@ -333,6 +354,20 @@ class GroupCopier:
         guesses = {key: offset for key, offset in sent.items() if key not in group.offsets}
         self._sent.setdefault(group_id, {}).update(sent | dict.fromkeys(guesses, GUESSED))
         self._name_differences(group, kept, guesses)
+
+    async def _send_states(self, group: SourceGroup, keys: Iterable[Key]) -> None:
+        """Send a share group's whole states in these partitions, where they say more than the start offsets do."""
+        states = []
+        for key in keys:
+            queue = group.queues.get(key)
+            feed = self._feeds.get(key)
+            if queue is None or feed is None or feed.mirror is None or not _has_more_than_start(queue):
+                continue
+            if (end := feed.mirror.capped(queue.next_offset)) is not None:
+                states.append((GroupOffset(*key, group.offsets[key].offset, queue=queue), end))
+        if self.copies_states:
+            for call in queue_restores(group.group_id, states, is_copy=True):
+                await self._target.change_in_parts(call)
 
     async def _send(self, group: SourceGroup, offsets: Sequence[tuple[Key, SourceOffset]]) -> dict[Key, KeptOffset]:
         """Send one request with offsets of a group. Returns the offsets that the group keeps in place of these."""
@@ -364,6 +399,23 @@ class GroupCopier:
             if not is_own and (feed := self._feeds.get(key)) and feed.mirror and offset > feed.mirror.start_offset:
                 skipping.append(key)
         self._differences.name_unstarted(group.group_id, skipping, "at the end that the mirror first saw")
+
+
+def _states_in(described: ResponseGroup, keys: Container[Key]) -> dict[Key, QueueCopy]:
+    """Return the whole states that the source's response has for these partitions. Raises Failure for a bad one."""
+    try:
+        return {
+            key: msgpack.decode(partition.state, type=QueueCopy)
+            for topic in described.topics
+            for partition in topic.partitions
+            if partition.state and (key := (topic.topic_name, partition.partition_index)) in keys
+        }
+    except DecodeError as error:
+        raise Failure(f"the source's state of {_subject(described.group_id)} can't be read: {error}") from None
+
+
+def _has_more_than_start(queue: QueueCopy) -> bool:
+    return bool(queue.unfinished or queue.letters or queue.dead_count or queue.dropped_count or queue.expired_count)
 
 
 def _subject(group_id: str) -> str:

@@ -26,6 +26,7 @@ from cli.mirroring.mirror_run import MirrorRun
 from cli.mirroring.mirror_source import mirrored_cluster_id
 from cli.mirroring.source import LedPartition, Source
 from cli.mirroring.target import Target, TargetPartition
+from cli.mirroring.waiting_letters import stranded_letters
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.api_types import AlteredConfigs, TopicData
 from wire.messages.list_offsets import LATEST_TIMESTAMP
@@ -81,6 +82,10 @@ async def catch_up(
     if run.troubles.shown:
         advice = _advice_on_groups(run.groups.failed_groups, group_pattern)
         raise Failure(f"the copy is not complete: {NOT_PROMOTED}{advice}")
+    if stranded := await stranded_letters(run, rows):
+        heading = f"dead letters wait at the source that could not be retried here, and {NOT_PROMOTED}"
+        lines = [f"queue {group_text(group_id)}: {reason}" for group_id, reason in stranded.items()]
+        raise Failure(lines_text(heading + _advice_on_groups(list(stranded), group_pattern), lines), ExitCode.CONFLICT)
     _check_quiet(first, await _read_ends(run.source, list(rows), timeout_s))
     for key, ends in first.items():
         if key[0] in run.topics.mirrored and (

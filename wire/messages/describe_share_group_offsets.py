@@ -4,7 +4,7 @@ from typing import Annotated, ClassVar
 from uuid import UUID
 
 from wire.messages.api import Api, ApiKey
-from wire.schema import NO_UUID, Int16, Int32, Int64, Message, Versions, empty, since
+from wire.schema import NO_UUID, Int16, Int32, Int64, Message, Versions, empty, since, tag
 
 VERSIONS = Versions(0, 1, flexible_from=0)
 
@@ -19,6 +19,8 @@ class RequestGroup(Message, frozen=True):
 
     group_id: str = ""
     topics: list[RequestTopic] | None = empty()
+    wants_states: Annotated[bool, tag(10_000)] = False
+    """Only in Kraft, for a mirror: whether the response has each partition's `state`."""
 
 
 class DescribeShareGroupOffsetsRequest(Message, frozen=True):
@@ -34,6 +36,8 @@ class ResponsePartition(Message, frozen=True):
     lag: Annotated[Int64, since(1)] = -1
     error_code: Int16 = 0
     error_message: str | None = None
+    state: Annotated[bytes, tag(10_000)] = b""
+    """Only in Kraft: the queue's whole state as a checkpoint has it, which is a `QueueCopy` in MessagePack."""
 
 
 class ResponseTopic(Message, frozen=True):

@@ -77,7 +77,7 @@ def _without_secrets(group_id: str, entry: GroupOffset) -> GroupOffset:
     may = client_rights().may
     if may(Operation.READ, ResourceType.GROUP, group_id) and may(Operation.READ, ResourceType.TOPIC, entry.topic):
         return entry
-    return replace(entry, queue=replace(entry.queue, letters=None))
+    return entry.without_secrets()
 
 
 async def _read_state(request: web.Request) -> Checkpoint:

@@ -1,13 +1,13 @@
 """DescribeShareGroupOffsets (versions 0-1) returns the first unfinished offset of share groups in each partition.
 
 As in Kafka, an unknown group is not an error but has no offsets. Version 1 adds the lag (KIP-1226), which is -1 while
-the partition's leader does not answer.
+the partition's leader does not answer. `kraft mirror` also asks for the whole states, in a tagged field.
 """
 
 import asyncio
 from typing import TYPE_CHECKING, Final
 
-from msgspec import structs
+from msgspec import msgpack, structs
 
 from api.kafka.context import Caller
 from api.kafka.declaration import kafka_api
@@ -15,6 +15,8 @@ from api.kafka.lists.in_parts import InParts
 from api.kafka.order.request_scope import all_groups
 from api.kafka.rights.needs import Remainder, divide
 from api.kafka.rights.rights import Rights
+from archive.group_offsets import GroupOffset
+from broker.steps import collect
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
@@ -87,8 +89,12 @@ async def _describe_all(caller: Caller, request: DescribeShareGroupOffsetsReques
 async def _describe(caller: Caller, asked: RequestGroup) -> ResponseGroup:
     node = caller.listener.context.node
     views = []
+    states = {}
     try:
         views = await node.shares.coordinator.inspect(asked.group_id)
+        if asked.wants_states:
+            copies = node.shares.coordinator.group(asked.group_id).copies()
+            states = dict(await collect(_encoded(Rights(caller), asked.group_id, copy) for copy in copies))
     except RefusedError as refused:
         if refused.code is not ErrorCode.GROUP_ID_NOT_FOUND:
             return ResponseGroup(asked.group_id, [], refused.code, refused.message)
@@ -100,16 +106,27 @@ async def _describe(caller: Caller, asked: RequestGroup) -> ResponseGroup:
     if topics is None:
         topics = [RequestTopic(name, list(found)) for name, found in by_topic.items()]
     return ResponseGroup(
-        asked.group_id, [_topic(node.image, topic, by_topic.get(topic.topic_name, {})) for topic in topics]
+        asked.group_id, [_topic(node.image, topic, by_topic.get(topic.topic_name, {}), states) for topic in topics]
     )
 
 
-def _topic(image: Image, asked: RequestTopic, views: "dict[int, PartitionView]") -> ResponseTopic:
+def _encoded(rights: Rights, group_id: str, copy: GroupOffset) -> tuple[tuple[str, int], bytes]:
+    """Return a partition and its state. Only a client that may reset the group gets the key of its seals (Q6)."""
+    may_read_group = rights.may_see(Operation.READ, ResourceType.GROUP, group_id)
+    if not (may_read_group and rights.may_see(Operation.READ, ResourceType.TOPIC, copy.topic)):
+        copy = copy.without_secrets()
+    return (copy.topic, copy.partition), msgpack.encode(copy.queue)
+
+
+def _topic(
+    image: Image, asked: RequestTopic, views: "dict[int, PartitionView]", states: dict[tuple[str, int], bytes]
+) -> ResponseTopic:
     partitions = []
     for index in asked.partitions:
         if (view := views.get(index)) is None:
             partitions.append(ResponsePartition(index, UNKNOWN, UNKNOWN, UNKNOWN))
         else:
             lag = UNKNOWN if view.progress is None else view.progress.lag
-            partitions.append(ResponsePartition(index, view.start_offset, view.state.leader_epoch, lag))
+            state = states.get((asked.topic_name, index), b"")
+            partitions.append(ResponsePartition(index, view.start_offset, view.state.leader_epoch, lag, state=state))
     return ResponseTopic(asked.topic_name, image.topic_ids.get(asked.topic_name, NO_UUID), partitions)

@@ -20,7 +20,7 @@ from wire.errors import ErrorCode, RefusedError
 
 
 async def check_letter_topic_change(context: ShareContext, request: AlterGroupConfigsRequest, timeout_s: float) -> None:
-    """Raise RefusedError if the request would orphan dead letters, or if the group's coordinator can't rule that out."""
+    """Raise RefusedError if the request would orphan dead letters, or if the coordinator can't rule that out."""
     image = context.node.image
     group_id = request.group_id
     own = image.group_configs.get(group_id, {}).get(DEAD_LETTER_TOPIC)

@@ -92,9 +92,9 @@ async def test_m4_an_offset_that_a_second_mirror_has_read_later_is_no_rewind(mir
 async def test_m5_a_queue_gets_the_later_jobs_of_partitions_without_a_start_offset(mirror, source, target, monkeypatch):
     describe_topic = describe_share_group_offsets._topic
 
-    def describe_as_kafka(image, asked, views):
+    def describe_as_kafka(image, asked, views, _states):
         """Kafka lists all partitions that the group reads, with -1 for those in which it has finished no job."""
-        return describe_topic(image, structs.replace(asked, partitions=[0, 1, 2]), views)
+        return describe_topic(image, structs.replace(asked, partitions=[0, 1, 2]), views, {})
 
     monkeypatch.setattr(describe_share_group_offsets, "_topic", describe_as_kafka)
     await source.create("t", 3)
