@@ -175,6 +175,8 @@ class AtomicWrite:
         # The offsets go first, so that if they are refused, the topics get neither records nor an abort marker.
         if (offsets := self._batch.offsets) is not None:
             await send_offsets(self._node, CommitConsumed(own.name, producer, self._principal, offsets), self._retries)
+        if self._batch.is_empty:  # only a transaction that has begun can commit, and so store the receipt
+            await own.ask(AddPartitions(own.name, producer, ()), self._retries)
         placements = await self._append(own, producer, plan) if plan.batches else []
         return Receipt(self._identity, plan.time_ms, plan.partitionings, placements)
 

@@ -49,7 +49,10 @@ class AtomicBatchRequest(Struct, forbid_unknown_fields=True):
     atomic: bool
     """Confirms that all entries are to be written or none. Must be true."""
     entries: list[AtomicBatchRequestEntry]
-    """The records to write. The list may be empty if the request has `offsets`."""
+    """The records to write. The list may be empty if the request has `offsets` or `writer`.
+
+    An empty batch of a writer uses up its `sequence`, so that no other batch with that number can be written later.
+    """
     writer: WriterName | None = None
     """A name that the client keeps across restarts, so that the cluster can recognize a retried batch.
 
@@ -74,6 +77,11 @@ class AtomicBatch(Struct, forbid_unknown_fields=True, omit_defaults=True):
     writer: WriterName | None = None
     sequence: OffsetField | None = None
     offsets: ConsumedOffsets | None = None
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the batch has neither records nor offsets, so that it only uses up a writer's sequence."""
+        return not self.entries and self.offsets is None
 
 
 class SchemaAtomicEntry(AtomicEntry, gc=False, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
@@ -118,7 +126,7 @@ async def parse_batch(body: bytes, *, entries_max: int) -> AtomicBatch:
         raise bad_request("writer and sequence go together: give both, or neither")
     if batch.writer is not None and (not batch.writer.isprintable() or "@" in batch.writer):
         raise bad_request("writer must have printable characters and no @")
-    if not batch.entries and batch.offsets is None:
+    if batch.is_empty and batch.writer is None:
         raise ApiError(422, BATCH, "entries is empty: send at least one record, or offsets")
     if (count := len(batch.entries)) > entries_max:
         raise ApiError(422, BATCH, f"entries has {count} items, at most {entries_max} are allowed: send fewer")

@@ -270,3 +270,10 @@ async def test_the_previews_of_a_loss_name_no_hidden_queue_and_count_no_hidden_t
     assert (await warnings()).count("Queues that you may not describe") == 2
     await withhold(node, Operation.DESCRIBE, TOPIC, queue.name)
     assert (await api("POST", f"{C}/trim-preview", json=planned)).status == 403
+
+
+async def test_an_empty_atomic_batch_needs_the_permission_to_write_some_topic(api, node):
+    batch = {"atomic": True, "entries": [], "writer": "empty", "sequence": 1}
+    assert (await api("POST", f"{C}/records:batch", json=batch)).status == 200
+    await set_acls(node, allow("*", Operation.READ, TOPIC, "*"), allow("*", Operation.ALTER, CLUSTER))
+    assert (await api("POST", f"{C}/records:batch", json=batch)).status in (401, 403)

@@ -140,6 +140,17 @@ async def test_one_refusal_refuses_all_before_anything_is_written(api, out):
     assert log_of(api, out).log_end_offset == 0
 
 
+async def test_an_empty_batch_uses_up_its_sequence_unless_another_batch_has(api, out):
+    assert (await api.atomic(writer=out, sequence=1)).body["duplicate"] is False
+    assert (await api.atomic(writer=out, sequence=1, node=2)).body["duplicate"] is True
+    assert refusal(await api.atomic(*both(out), writer=out, sequence=1)) == (409, 40907, "not_written")
+    assert await values(api, out) == [[], []]
+    assert (await api.atomic(*both(out), writer=out, sequence=2)).status == 200
+    too_late = await api.atomic(writer=out, sequence=2)
+    assert (too_late.status, too_late.body["sequence"]) == (409, 2)
+    assert (await api.atomic()).status == 422
+
+
 async def test_a_failure_in_the_middle_aborts_what_was_written(api, out, after):
     async def fail(_):
         raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, "the disk is full")
