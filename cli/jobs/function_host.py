@@ -1,5 +1,7 @@
 """The program that imports the function of `kraft work --call` or the queue of `--tasks`, and runs the jobs.
 
+For `--outbox`, a further process of this program gets no jobs, and only runs the relay.
+
 The command runs this file as a script in a new interpreter, because the application may have packages with the same
 names as Kraft's. So the file imports only `kraft_log` and msgspec. The command imports the messages from here.
 
@@ -71,6 +73,9 @@ class HostOptions(Struct, frozen=True, kw_only=True):
     prints_json: bool
     topics: tuple[str, ...] = ()
     """The topics that the command names. Without any, a worker of tasks reads all topics of its queue."""
+    runs_relay: bool = False
+    drains_relay: bool = False
+    """Whether the process sends the outbox's rows before it reports that it is ready, and none afterwards."""
 
 
 class Message(Struct, tag=True, array_like=True):
@@ -466,6 +471,36 @@ def _set_up_log(options: HostOptions, *, as_json: bool) -> bool:
     return shows_deliveries and not as_json
 
 
+def _run_relay(outbox: Any, link: socket.socket, options: HostOptions) -> None:
+    """Run the outbox's relay until the command closes the socket."""
+    module = sys.modules.get("kraft_log.outbox")
+    if module is None or not isinstance(outbox, module.Outbox):
+        link.sendall(frame_of(Unusable("it must be a kraft_log.outbox.Outbox")))
+        return
+    stop = threading.Event()
+
+    def await_close() -> None:
+        for _ in read_messages(link):
+            pass
+        stop.set()
+
+    threading.Thread(target=await_close, daemon=True).start()
+    ready = Ready(options.prints_json or application_prints_json(), None, [])
+    _set_up_log(options, as_json=ready.prints_json)
+    if options.drains_relay:
+        try:
+            outbox._relay_as_main(stop, drain=True)  # noqa: SLF001 - it exists for this program
+        except Exception as error:  # noqa: BLE001 - shown to the user
+            link.sendall(frame_of(Unusable(f"{type(error).__name__}: {error}".partition("\n")[0])))
+        else:
+            link.sendall(frame_of(ready))
+            stop.wait()
+    else:
+        link.sendall(frame_of(ready))
+        _handle_signals(lambda: link.sendall(frame_of(Signalled())))
+        outbox._relay_as_main(stop, drain=False)  # noqa: SLF001 - as above
+
+
 def main() -> None:
     """Serve the command. The arguments are `module:name`, the socket's descriptor, and the `HostOptions`."""
     name = sys.argv[1]
@@ -475,10 +510,13 @@ def main() -> None:
     os.set_inheritable(descriptor, False)  # noqa: FBT003 - the function takes no keyword
     sys.path.insert(0, str(Path.cwd()))
     found = _load(name)
-    loaded = found if isinstance(found, Unusable) else _handler_of(found, runs_tasks=options.runs_tasks)
     # The socket gets its object only now, because the application may have replaced that class, as gevent does.
     with socket.socket(fileno=descriptor) as link:
         link.settimeout(None)
+        if options.runs_relay and not isinstance(found, Unusable):
+            _run_relay(found, link, options)
+            return
+        loaded = found if isinstance(found, Unusable) else _handler_of(found, runs_tasks=options.runs_tasks)
         if isinstance(loaded, Unusable):
             link.sendall(frame_of(loaded))
             return

@@ -60,7 +60,7 @@ EXIT_S: Final = 30.0
 
 
 class Call(NamedTuple):
-    """The function or the queue as `module:name`, and the environment of the processes that run its jobs."""
+    """The function, queue or outbox as `module:name`, and the environment of the processes that import it."""
 
     name: str
     environment: Mapping[bytes, bytes]
@@ -69,6 +69,8 @@ class Call(NamedTuple):
     """After how many jobs a process is replaced."""
 
     def __str__(self) -> str:
+        if self.options.runs_relay:
+            return f"--outbox {self.name}"
         return f"{'--tasks' if self.options.runs_tasks else '--call'} {self.name}"
 
 
@@ -103,7 +105,10 @@ def _replace_processes(pool: WorkerPool, call: Call, threads: "dict[FunctionProc
         if is_ready and _prepare_queue(pool, call, process):
             has_been_ready = True
             ready_s = time.monotonic()
-            _work_until_retired(pool, call, process, threads)
+            if call.options.runs_relay:
+                _relay_until_retired(pool, call, process)
+            else:
+                _work_until_retired(pool, call, process, threads)
             if not process.retired.is_set():
                 return
             if process.has_done_job or time.monotonic() > ready_s + HEALTHY_S:
@@ -125,6 +130,13 @@ def _replace_processes(pool: WorkerPool, call: Call, threads: "dict[FunctionProc
         pause_s = backoff.take_s()
         notice = f"{call}: {process.crash.problem}; a new process starts in {pause_s:g} s"
         pool.notices.print(notice, level="WARNING", traceback=process.crash.traceback)
+
+
+def _relay_until_retired(pool: WorkerPool, call: Call, process: "FunctionProcess") -> None:
+    """Wait until the relay's process has ended or must end, and let it exit."""
+    while not (call.options.drains_relay or pool.stop.is_set() or process.retired.wait(WATCH_S)):
+        pass
+    process.close()
 
 
 def _work_until_retired(

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 import click
+from msgspec import structs
 
 from cli.client.cluster_partitions import list_brokers
 from cli.client.completion import complete_groups, complete_topics
@@ -27,6 +28,7 @@ from kraft_log.core.queues.worker import WorkOrder
 
 SLOTS_MAX: Final = 256
 PROCESSES_MAX: Final = 256
+_OPTIONS_OF_JOBS: Final = ("time_limit_s", "processes_count", "jobs_max")
 _COMMAND: str = "kraft.work.command"
 
 
@@ -87,6 +89,11 @@ class _WorkCommand(KraftCommand):
 )
 @click.option("--call", "function", metavar="MODULE:FUNCTION", help="Call this Python function instead of a command.")
 @click.option(
+    "--outbox",
+    metavar="MODULE:OUTBOX",
+    help="Run the relay of this kraft_log.outbox.Outbox in a further process, alone or beside the jobs.",
+)
+@click.option(
     "--processes",
     "processes_count",
     type=click.IntRange(1, PROCESSES_MAX),
@@ -115,6 +122,7 @@ def work(
     time_limit_s: float | None,
     stop_timeout_s: float | None,
     function: str | None,
+    outbox: str | None,
     processes_count: int | None,
     jobs_max: int | None,
     accept_late: bool,
@@ -124,6 +132,7 @@ def work(
     \b
       kraft work --tasks app.tasks:mails -j 8
       kraft work --tasks app.tasks:shop shop.images
+      kraft work --tasks app.tasks:mails --outbox app.db:outbox
       kraft work mails -g senders -j 4 -- ./send-mail
       kraft work mails -g senders --drain --time-limit 5m -- ./send-mail
       kraft work photos -g resizers --processes 4 --call app.photos:resize
@@ -168,7 +177,14 @@ def work(
     invocation = current()
     arguments = click.get_current_context().meta[_COMMAND]
     named_topics = topics
-    if queue is not None:
+    has_jobs = bool(topics or arguments) or any(given is not None for given in (queue, group_id, function))
+    if outbox is not None:
+        _check_outbox(outbox, has_jobs=has_jobs, drain=drain)
+    if outbox is not None and not has_jobs:
+        # The pool needs an order, but starts no worker.
+        topics = (outbox,)
+        group_id = outbox
+    elif queue is not None:
         _check_queue(queue, is_alone=not arguments and group_id is None and function is None)
         function = queue
         # `WorkerPool.declare` sets the real topics and group.
@@ -192,19 +208,24 @@ def work(
     order = WorkOrder(topics, group_id, slots, drain, time_limit_s=time_limit_s, accept_late=accept_late)
     access = access_of(client, brokers[0]["cluster_id"] if brokers else None, invocation.timeout_s)
     pool = WorkerPool(invocation, access, order, stop_timeout_s=stop_timeout_s or math.inf)
-    if function is None:
-        pool.run([partial(pool.work, CommandHandler(pool, arguments))])
-    else:
-        options = HostOptions(
-            runs_tasks=queue is not None,
-            slots_count=slots,
-            accepts_late=accept_late,
-            is_quiet=invocation.quiet,
-            prints_json=invocation.is_machine_readable,
-            topics=named_topics,
-        )
-        call = Call(function, _function_environment(invocation, access.settings), options, jobs_max)
-        pool.run([partial(keep_process, pool, call)] * (processes_count or 1))
+    environment = _function_environment(invocation, access.settings)
+    options = HostOptions(
+        runs_tasks=queue is not None,
+        slots_count=slots,
+        accepts_late=accept_late,
+        is_quiet=invocation.quiet,
+        prints_json=invocation.is_machine_readable,
+        topics=named_topics,
+    )
+    tasks: list[partial[None]] = []
+    if function is not None:
+        tasks += [partial(keep_process, pool, Call(function, environment, options, jobs_max))] * (processes_count or 1)
+    elif has_jobs:
+        tasks.append(partial(pool.work, CommandHandler(pool, arguments)))
+    if outbox is not None:
+        relay_options = structs.replace(options, runs_tasks=False, runs_relay=True, drains_relay=drain)
+        tasks.append(partial(keep_process, pool, Call(outbox, environment, relay_options, None)))
+    pool.run(tasks)
 
 
 def _function_environment(invocation: Invocation, settings: Settings) -> dict[bytes, bytes]:
@@ -237,6 +258,20 @@ def _check_queue(queue: str, *, is_alone: bool) -> None:
         raise click.UsageError("--tasks takes no -g, --call or command, because the queue has them all.")
     if not _is_object_name(queue):
         raise click.UsageError(f"--tasks {queue}: expected module:queue, such as app.tasks:mails for app/tasks.py.")
+
+
+def _check_outbox(outbox: str, *, has_jobs: bool, drain: bool) -> None:
+    if not _is_object_name(outbox):
+        raise click.UsageError(f"--outbox {outbox}: expected module:outbox, such as app.db:outbox for app/db.py.")
+    if has_jobs and drain:
+        raise click.UsageError(
+            "--drain can't wait for rows and jobs at once. Drain --outbox alone, and then the queue."
+        )
+    values = click.get_current_context().params
+    if not has_jobs and (values["slots"] > 1 or any(values[name] for name in _OPTIONS_OF_JOBS)):
+        raise click.UsageError(
+            "--outbox alone runs no jobs. Add --tasks MODULE:QUEUE, or leave out the options for jobs."
+        )
 
 
 def _check_function(function: str, arguments: list[str]) -> None:

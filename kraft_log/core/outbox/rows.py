@@ -1,0 +1,156 @@
+"""What a row of the outbox holds: how a message becomes a row, and how a row becomes an entry of an atomic batch."""
+
+from __future__ import annotations
+
+import base64
+import datetime as dt
+import hashlib
+import math
+import re
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import msgspec
+from msgspec import Struct
+
+from kraft_log._durations import in_seconds
+from kraft_log.core.outbox.databases import await_in, execute_in
+from kraft_log.core.producing.rows import check_topic, to_row
+from kraft_log.core.producing.writers import to_entry
+from kraft_log.core.tasks.task_declaration import Declaration  # noqa: TC001 - msgspec reads the annotation
+from kraft_log.records import Message
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from kraft_log.api_types import AtomicBatchRequestEntry
+
+ID_HEADER: Final = "__outbox.id"
+"""It makes each batch's content unique, so the cluster never takes other rows for a repeat, even after a restore."""
+_TOPIC_NAME: Final = re.compile(r"[a-zA-Z0-9._-]{1,249}")
+_REF: Final = re.compile(rf"{_TOPIC_NAME.pattern}:outbox:([0-9a-f]{{32}})")
+DELAY_S_MAX: Final = 100 * 366 * 86400
+_INSERT: Final = """
+    INSERT INTO kraft_outbox (id, status, due_ms, topic, key, key_hash, value, details)
+    VALUES (:id, :status, coalesce(:at_ms, {now} + :delay_ms), :topic, :key, :key_hash, :value, :details)"""
+
+
+class Schema(Struct, frozen=True, omit_defaults=True):
+    """The schema with which a node encodes a row's value."""
+
+    subject: str
+    version: int | None = None
+    """None stands for the version that is the latest when the row is sent."""
+
+
+class JobQueue(Struct, frozen=True, omit_defaults=True):
+    """The queue of a row that is a job. The relay does for it what `enqueue` does without an outbox."""
+
+    wanted: Declaration
+    declares: bool = False
+    """Whether to declare the queue if the row's topic is missing."""
+
+
+class Details(Struct, frozen=True, omit_defaults=True):
+    """The parts of a row that no statement looks at."""
+
+    headers: list[tuple[str, bytes | None]] = []
+    partition: int | None = None
+    timestamp: int | None = None
+    schema: Schema | None = None
+    queue: JobQueue | None = None
+
+
+decode_details: Final = msgspec.json.Decoder(Details).decode
+
+
+class NewRow:
+    """A row for the application's transaction. Creating it raises TypeError or ValueError for an invalid message."""
+
+    def __init__(
+        self,
+        row_id: str,
+        topic: str,
+        message: Message,
+        *,
+        delay_s: float | dt.timedelta | None = None,
+        at: dt.datetime | None = None,
+        schema: Schema | None = None,
+        queue: JobQueue | None = None,
+    ) -> None:
+        if not _TOPIC_NAME.fullmatch(check_topic(topic)):
+            raise ValueError(f"a topic's name has 1 to 249 of a-z, A-Z, 0-9, '.', '_' and '-', unlike {topic[:250]!r}")
+        row, partition = to_row(message, schema=schema is not None)
+        if schema is not None:
+            to_entry(topic, Message(row.value), schema=True)  # the value must be JSON
+        headers = [(header.name, header.value) for header in row.headers if header.name != ID_HEADER]
+        delay_ms, at_ms = _timing(delay_s, at)
+        self.id = row_id
+        self.ref = f"{topic}:outbox:{row_id}"
+        self._parameters: Mapping[str, object] = {
+            "id": row_id,
+            "status": "waiting" if at_ms is None and not delay_ms else "delayed",
+            "at_ms": at_ms,
+            "delay_ms": delay_ms,
+            "topic": topic,
+            "key": row.key,
+            "key_hash": None if row.key is None else _key_hash(topic, row.key),
+            "value": row.value,
+            "details": msgspec.json.encode(Details(headers, partition, row.timestamp, schema, queue)).decode(),
+        }
+
+    def insert(self, tx: object) -> None:
+        execute_in(tx, _INSERT, self._parameters)
+
+    async def ainsert(self, tx: object) -> None:
+        await await_in(tx, _INSERT, self._parameters)
+
+
+class ClaimedRow(NamedTuple):
+    """A row of the batch that a relay sends."""
+
+    number: int
+    id: str
+    topic: str
+    key: bytes | None
+    value: bytes | None
+    details: Details
+
+    def entry(self, schema_versions: Mapping[str, int]) -> AtomicBatchRequestEntry:
+        """Return the row's entry, which is the same in every relay."""
+        details = self.details
+        schema = details.schema
+        message = Message(self.value, self.key, None, details.partition, details.timestamp)
+        entry = to_entry(self.topic, message, schema=schema is not None)
+        entry["headers"] = [
+            {"name": name, "value": None if content is None else base64.b64encode(content).decode()}
+            for name, content in [*details.headers, (ID_HEADER, self.id.encode())]
+        ]
+        if schema is not None and (value := entry.get("value")) is not None:
+            value["subject"] = schema.subject
+            value["schema_version"] = schema.version or schema_versions.get(schema.subject)
+        return entry
+
+
+def row_id_of(ref: str) -> str | None:
+    """Return the id of the row that a job's reference names, or None if it is not a reference of an outbox."""
+    found = _REF.fullmatch(ref)
+    return None if found is None else found[1]
+
+
+def _key_hash(topic: str, key: bytes) -> int:
+    digest = hashlib.sha256(topic.encode() + b" " + key).digest()
+    return int.from_bytes(digest[:8], signed=True)
+
+
+def _timing(delay_s: float | dt.timedelta | None, at: dt.datetime | None) -> tuple[int, int | None]:
+    """Return the delay in ms, and the time `at` in ms since 1970."""
+    if at is not None:
+        if delay_s is not None:
+            raise ValueError("a row has one time: give either delay_s or at")
+        if not isinstance(at, dt.datetime) or at.utcoffset() is None:
+            raise ValueError(f"at must be a datetime with a time zone, such as datetime(..., tzinfo=UTC), not {at!r}")
+        return 0, math.ceil(at.timestamp() * 1000)
+    seconds = 0 if delay_s is None else in_seconds(delay_s)
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 <= seconds <= DELAY_S_MAX:
+        raise ValueError(f"delay_s must be a number of seconds or a timedelta, from 0 to 100 years, not {delay_s!r}")
+    return math.ceil(seconds * 1000), None

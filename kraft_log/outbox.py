@@ -1,0 +1,301 @@
+"""A transactional outbox: records and jobs that commit with your database's rows. docs/guides/outbox.md explains it.
+
+    outbox = Outbox(engine)
+
+    with engine.begin() as tx:
+        outbox.send(tx, "orders", {"id": 17}, key="alice")
+        send_mail.using(outbox=tx).enqueue("alice@example.com")     # and in a shell: kraft work --outbox app:outbox
+
+It works with SQLAlchemy and Django, on PostgreSQL and SQLite.
+"""
+
+# ruff: noqa: SLF001 - the outbox uses the client's session, which the public API has no need of
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import threading
+from typing import TYPE_CHECKING, Final, Literal
+
+from msgspec import Struct
+
+from kraft_log._durations import in_seconds
+from kraft_log.client import Client
+from kraft_log.core.access import redirection
+from kraft_log.core.outbox import tables
+from kraft_log.core.outbox.databases import call_as_main, database_of, in_thread
+from kraft_log.core.outbox.relay import Relay
+from kraft_log.core.outbox.rows import NewRow, Schema
+from kraft_log.core.outbox.store import Failure, Store
+from kraft_log.core.queues.handlers import enable_log
+from kraft_log.records import Message, to_bytes
+from kraft_log.tasks import _default_client
+
+if TYPE_CHECKING:
+    import datetime as dt
+    from collections.abc import Iterable, Mapping, Sequence
+
+    import sqlalchemy
+
+    from kraft_log.core.queues.worker import Stop
+
+__all__ = ["FailedRow", "Outbox", "OutboxStatus", "add_tables", "tables_sql"]
+
+_POLL_S: Final = 0.02
+
+
+class Outbox:
+    """The outbox in one database. Threads may share it, and creating it connects to nothing.
+
+        outbox = Outbox(engine)
+
+    In the examples of the methods, `engine` is an engine of SQLAlchemy, and `outbox` has its tables.
+
+    Each method that waits has an async twin whose name begins with `a`. An `AsyncEngine` works only with these.
+    Errors of the database are raised as SQLAlchemy or Django raises them.
+    """
+
+    def __init__(self, database: object, *, client: Client | None = None) -> None:
+        """`database` is an `Engine` or `AsyncEngine` of SQLAlchemy, or one of Django's, such as `django.db.connection`.
+
+        The default `client` is a `Client()` that is created at its first use.
+        """
+        if client is not None and not isinstance(client, Client):
+            raise TypeError(f"client must be a kraft_log.Client, also for async code, not {type(client).__name__}")
+        self._database = database_of(database)
+        self._store = Store(self._database)
+        self._given_client = client
+
+    def create_tables(self) -> None:
+        """Create the outbox's tables unless they exist. With migrations, use `add_tables` or `tables_sql` instead.
+
+        outbox.create_tables()
+        """
+        self._store.create_tables()
+
+    async def acreate_tables(self) -> None:
+        """Do the same as `create_tables`."""
+        await in_thread(self._database, self.create_tables)
+
+    def send(
+        self,
+        tx: object,
+        topic: str,
+        value: object,
+        *,
+        key: object = None,
+        headers: Mapping[str, object] | None = None,
+        delay_s: float | dt.timedelta | None = None,
+        at: dt.datetime | None = None,
+        schema: bool | str = False,
+        schema_version: int | None = None,
+    ) -> str:
+        """Insert a record as a row in your transaction `tx`, without contacting the cluster, and return the row's id.
+
+            with engine.begin() as tx:
+                outbox.send(tx, "orders", {"item": "soup", "cents": 500}, key="alice")
+
+        `tx` is a session or connection of SQLAlchemy, or `django.db.connection`. The value, key and headers are
+        converted as in `Client.send`. The record also gets the row's id as the header `__outbox.id`.
+
+        With `delay_s` or `at`, the row waits in the table until then, and later rows of its key overtake it.
+
+        With `schema=True` the value is encoded with the topic's schema when it is sent, and with a text it is encoded
+        with the schema of that subject. The default `schema_version` is the latest at that time.
+        """
+        row = _new_row(topic, Message(value, key, headers), delay_s, at, schema, schema_version)
+        row.insert(tx)
+        return row.id
+
+    async def asend(
+        self,
+        tx: object,
+        topic: str,
+        value: object,
+        *,
+        key: object = None,
+        headers: Mapping[str, object] | None = None,
+        delay_s: float | dt.timedelta | None = None,
+        at: dt.datetime | None = None,
+        schema: bool | str = False,
+        schema_version: int | None = None,
+    ) -> str:
+        """Do the same as `send`, in an `AsyncSession` or `AsyncConnection`."""
+        row = _new_row(topic, Message(value, key, headers), delay_s, at, schema, schema_version)
+        await row.ainsert(tx)
+        return row.id
+
+    def relay(self, *, stop: Stop | None = None, drain: bool = False, poll_s: float | dt.timedelta = _POLL_S) -> int:
+        """Write the committed rows to the cluster until `stop` is set, and return their number.
+
+            with engine.begin() as tx:
+                outbox.send(tx, "orders", {"item": "soup", "cents": 500})
+            print(outbox.relay(drain=True))  # 1
+
+        Any number of relays may run, and each looks for new rows every `poll_s`. A relay waits out any outage of the
+        database or the cluster. With `drain` it raises their errors instead, and returns when no row is left to send.
+        """
+        seconds = in_seconds(poll_s)
+        if not seconds > 0:
+            raise ValueError(f"poll_s must be above 0, not {poll_s!r}")
+        enable_log()
+        relay = Relay(self._store, self._client._parts.lasting_session())
+        relay.run(stop or threading.Event(), drain=drain, poll_s=seconds)
+        return relay.written_count
+
+    async def arelay(self, *, drain: bool = False, poll_s: float | dt.timedelta = _POLL_S) -> int:
+        """Do the same as `relay` until the call is cancelled. It takes a thread of the event loop's default executor.
+
+        A cancelled call finishes its current batch first.
+        """
+        import asyncio  # noqa: PLC0415 - slow to import
+
+        stop = threading.Event()
+        relay = functools.partial(self.relay, stop=stop, drain=drain, poll_s=poll_s)
+        running = asyncio.ensure_future(in_thread(self._database, relay))
+        try:
+            return await asyncio.shield(running)
+        finally:
+            stop.set()
+            with contextlib.suppress(Exception):
+                await running
+
+    def status(self) -> OutboxStatus:
+        """Count the rows in the table, for monitoring.
+
+        print(outbox.status().oldest_age_s)  # 0.0
+        """
+        rows = self._store.counts()
+        counts = {status: count for status, count, _ in rows}
+        return OutboxStatus(
+            waiting_count=counts.get("waiting", 0) + counts.get("claimed", 0),
+            delayed_count=counts.get("delayed", 0),
+            failed_count=counts.get("refused", 0) + counts.get("in_doubt", 0),
+            blocked_count=counts.get("blocked", 0),
+            oldest_age_s=max([0, *(age_ms for _, _, age_ms in rows)]) / 1000,
+        )
+
+    async def astatus(self) -> OutboxStatus:
+        """Do the same as `status`."""
+        return await in_thread(self._database, self.status)
+
+    def failed_rows(self, limit: int = 100) -> list[FailedRow]:
+        """Return the oldest rows that wait for `retry` or `drop`.
+
+        for row in outbox.failed_rows():
+            print(row.id, row.error)
+        """
+        return [
+            FailedRow(row_id, status, topic, to_bytes(key), error)
+            for row_id, status, topic, key, error in self._store.failed_rows(limit)
+        ]
+
+    async def afailed_rows(self, limit: int = 100) -> list[FailedRow]:
+        """Do the same as `failed_rows`."""
+        return await in_thread(self._database, lambda: self.failed_rows(limit))
+
+    def retry(self, rows: Literal["refused", "in_doubt"] | Iterable[str]) -> int:
+        """Have the relay send failed rows again, and return their number. `rows` is a status, or a list of ids.
+
+            outbox.retry("refused")
+
+        A row that is `in_doubt` may then be in its topic twice.
+        """
+        return self._store.retry(_chosen(rows))
+
+    async def aretry(self, rows: Literal["refused", "in_doubt"] | Iterable[str]) -> int:
+        """Do the same as `retry`."""
+        return await in_thread(self._database, lambda: self.retry(rows))
+
+    def drop(self, rows: Literal["refused", "in_doubt"] | Iterable[str]) -> int:
+        """Delete failed rows for good, and return their number. `rows` is a status, or a list of ids.
+
+        outbox.drop([row.id for row in outbox.failed_rows() if row.topic == "clicks"])
+        """
+        return self._store.drop(_chosen(rows))
+
+    async def adrop(self, rows: Literal["refused", "in_doubt"] | Iterable[str]) -> int:
+        """Do the same as `drop`."""
+        return await in_thread(self._database, lambda: self.drop(rows))
+
+    def _relay_as_main(self, stop: Stop, *, drain: bool) -> None:
+        """Run the relay in the process that `kraft work` has started for it."""
+        call_as_main(self._database, lambda: self.relay(stop=stop, drain=drain))
+
+    @property
+    def _client(self) -> Client:
+        find = redirection.find_test_servers
+        return self._given_client or _default_client(None if find is None else find())
+
+
+class OutboxStatus(Struct, frozen=True, kw_only=True):
+    """The rows that an outbox has not written yet."""
+
+    waiting_count: int
+    """The rows that a relay is sending, or will send next."""
+    delayed_count: int
+    """The rows that are not due yet."""
+    failed_count: int
+    """The rows that wait for `retry` or `drop`."""
+    blocked_count: int
+    """The rows behind a failed row of their key."""
+    oldest_age_s: float
+    """The seconds since the oldest row was inserted or became due, or 0. Failed and blocked rows count too."""
+
+
+class FailedRow(Struct, frozen=True):
+    """A row that the relay holds back."""
+
+    id: str
+    status: Literal["refused", "in_doubt"]
+    """A `refused` row is not in its topic. A row that is `in_doubt` may be."""
+    topic: str
+    key: bytes | None
+    error: str
+
+
+def tables_sql(dialect: Literal["postgresql", "sqlite"]) -> str:
+    """Return the SQL that creates the outbox's tables, for a migration.
+
+    print(tables_sql("postgresql"))
+    """
+    return "".join(f"{statement};\n" for statement in tables.create_statements(tables.check_dialect(dialect)))
+
+
+def add_tables(metadata: sqlalchemy.MetaData) -> None:
+    """Define the outbox's tables in SQLAlchemy's metadata, so that `create_all` and Alembic create them.
+
+    import sqlalchemy
+    metadata = sqlalchemy.MetaData()
+    add_tables(metadata)
+    """
+    tables.add_to_metadata(metadata)
+
+
+def _new_row(  # noqa: PLR0917 - the arguments of `send`, in their order
+    topic: str,
+    message: Message,
+    delay_s: float | dt.timedelta | None,
+    at: dt.datetime | None,
+    schema: bool | str,  # noqa: FBT001 - as above
+    version: int | None,
+) -> NewRow:
+    if not isinstance(schema, bool | str) or schema == "":
+        raise TypeError(f"schema must be True, False or the name of a subject, not {schema!r}")
+    if version is not None and (not schema or type(version) is not int or version < 1):
+        raise ValueError(f"schema_version must be a whole number from 1, and needs schema, not {version!r}")
+    named = None if schema is False else Schema(f"{topic}-value" if schema is True else schema, version)
+    return NewRow(os.urandom(16).hex(), topic, message, delay_s=delay_s, at=at, schema=named)
+
+
+def _chosen(rows: str | Iterable[str]) -> Failure | Sequence[str]:
+    if not isinstance(rows, str):
+        ids = list(rows)
+        if not all(isinstance(row_id, str) for row_id in ids):
+            raise TypeError("the list must have the ids of rows, such as [row.id for row in outbox.failed_rows()]")
+        return ids
+    if rows not in ("refused", "in_doubt"):
+        raise ValueError(f"rows must be 'refused', 'in_doubt' or a list of ids, such as [{rows!r}]")
+    return rows
