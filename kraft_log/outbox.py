@@ -49,11 +49,7 @@ _POLL_S: Final = 0.02
 class Outbox:
     """The outbox in one database. Threads may share it, and creating it connects to nothing.
 
-        outbox = Outbox(engine)
-
-    In the examples of the methods, `engine` is an engine of SQLAlchemy, and `outbox` has its tables.
-
-    Each method that waits has an async twin whose name begins with `a`. An `AsyncEngine` works only with these.
+    Each method has an async twin, such as `asend` for `send`. SQLAlchemy's async classes work only with these.
     Errors of the database are raised as SQLAlchemy or Django raises them.
     """
 
@@ -69,10 +65,7 @@ class Outbox:
         self._given_client = client
 
     def create_tables(self) -> None:
-        """Create the outbox's tables unless they exist. With migrations, use `add_tables` or `tables_sql` instead.
-
-        outbox.create_tables()
-        """
+        """Create the outbox's tables unless they exist. With migrations, use `add_tables` or `tables_sql` instead."""
         self._store.create_tables()
 
     async def acreate_tables(self) -> None:
@@ -93,9 +86,6 @@ class Outbox:
         schema_version: int | None = None,
     ) -> str:
         """Insert a record as a row in your transaction `tx`, without contacting the cluster, and return the row's id.
-
-            with engine.begin() as tx:
-                outbox.send(tx, "orders", {"item": "soup", "cents": 500}, key="alice")
 
         `tx` is a session or connection of SQLAlchemy, or `django.db.connection`. The value, key and headers are
         converted as in `Client.send`. The record also gets the row's id as the header `__outbox.id`.
@@ -122,17 +112,13 @@ class Outbox:
         schema: bool | str = False,
         schema_version: int | None = None,
     ) -> str:
-        """Do the same as `send`, in an `AsyncSession` or `AsyncConnection`."""
+        """Do the same as `send`."""
         row = _new_row(topic, Message(value, key, headers), delay_s, at, schema, schema_version)
         await row.ainsert(tx)
         return row.id
 
     def relay(self, *, stop: Stop | None = None, drain: bool = False, poll_s: float | dt.timedelta = _POLL_S) -> int:
         """Write the committed rows to the cluster until `stop` is set, and return their number.
-
-            with engine.begin() as tx:
-                outbox.send(tx, "orders", {"item": "soup", "cents": 500})
-            print(outbox.relay(drain=True))  # 1
 
         Any number of relays may run, and each looks for new rows every `poll_s`. A relay waits out any outage of the
         database or the cluster. With `drain` it raises their errors instead, and returns when no row is left to send.
@@ -163,10 +149,7 @@ class Outbox:
                 await running
 
     def status(self) -> OutboxStatus:
-        """Count the rows in the table, for monitoring.
-
-        print(outbox.status().oldest_age_s)  # 0.0
-        """
+        """Count the rows in the table, for monitoring."""
         rows = self._store.counts()
         counts = {status: count for status, count, _ in rows}
         return OutboxStatus(
@@ -182,11 +165,7 @@ class Outbox:
         return await in_thread(self._database, self.status)
 
     def failed_rows(self, limit: int = 100) -> list[FailedRow]:
-        """Return the oldest rows that wait for `retry` or `drop`.
-
-        for row in outbox.failed_rows():
-            print(row.id, row.error)
-        """
+        """Return the oldest rows that wait for `retry` or `drop`."""
         return [
             FailedRow(row_id, status, topic, to_bytes(key), error)
             for row_id, status, topic, key, error in self._store.failed_rows(limit)
@@ -199,8 +178,6 @@ class Outbox:
     def retry(self, rows: Literal["refused", "in_doubt"] | Iterable[str]) -> int:
         """Have the relay send failed rows again, and return their number. `rows` is a status, or a list of ids.
 
-            outbox.retry("refused")
-
         A row that is `in_doubt` may then be in its topic twice.
         """
         return self._store.retry(_chosen(rows))
@@ -210,10 +187,7 @@ class Outbox:
         return await in_thread(self._database, lambda: self.retry(rows))
 
     def drop(self, rows: Literal["refused", "in_doubt"] | Iterable[str]) -> int:
-        """Delete failed rows for good, and return their number. `rows` is a status, or a list of ids.
-
-        outbox.drop([row.id for row in outbox.failed_rows() if row.topic == "clicks"])
-        """
+        """Delete failed rows for good, and return their number. `rows` is a status, or a list of ids."""
         return self._store.drop(_chosen(rows))
 
     async def adrop(self, rows: Literal["refused", "in_doubt"] | Iterable[str]) -> int:
@@ -257,20 +231,12 @@ class FailedRow(Struct, frozen=True):
 
 
 def tables_sql(dialect: Literal["postgresql", "sqlite"]) -> str:
-    """Return the SQL that creates the outbox's tables, for a migration.
-
-    print(tables_sql("postgresql"))
-    """
+    """Return the SQL that creates the outbox's tables, for a migration."""
     return "".join(f"{statement};\n" for statement in tables.create_statements(tables.check_dialect(dialect)))
 
 
 def add_tables(metadata: sqlalchemy.MetaData) -> None:
-    """Define the outbox's tables in SQLAlchemy's metadata, so that `create_all` and Alembic create them.
-
-    import sqlalchemy
-    metadata = sqlalchemy.MetaData()
-    add_tables(metadata)
-    """
+    """Define the outbox's tables in SQLAlchemy's metadata, so that `create_all` and Alembic create them."""
     tables.add_to_metadata(metadata)
 
 

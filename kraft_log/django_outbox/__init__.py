@@ -1,4 +1,4 @@
-"""The outbox for Django. As one of the `INSTALLED_APPS`, this package has the migration that creates its tables.
+"""The outbox for Django. Once this package is among the `INSTALLED_APPS`, `migrations/` creates its tables.
 
 from kraft_log.django_outbox import outbox
 

@@ -82,6 +82,8 @@ def _class(cls: type, public: list[Any]) -> Iterator[str]:
     for name, method in methods.items():
         if name.startswith("_") or _is_property(method):
             continue
+        if ast.get_docstring(method) == f"Do the same as `{name.removeprefix('a')}`.":
+            continue  # the class's own text says that it has async twins
         yield f"### `{cls.__name__}.{name}`"
         twin_method = f"{twin_name}.{name}"
         if method is twin_methods.get(name):

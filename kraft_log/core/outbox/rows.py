@@ -17,6 +17,7 @@ from kraft_log.core.outbox.databases import await_in, execute_in
 from kraft_log.core.producing.rows import check_topic, to_row
 from kraft_log.core.producing.writers import to_entry
 from kraft_log.core.tasks.task_declaration import Declaration  # noqa: TC001 - msgspec reads the annotation
+from kraft_log.core.tracing import trace_headers, with_trace
 from kraft_log.records import Message
 
 if TYPE_CHECKING:
@@ -82,7 +83,8 @@ class NewRow:
         row, partition = to_row(message, schema=schema is not None)
         if schema is not None:
             to_entry(topic, Message(row.value), schema=True)  # the value must be JSON
-        headers = [(header.name, header.value) for header in row.headers if header.name != ID_HEADER]
+        traced = with_trace(row.headers, trace_headers())
+        headers = [(header.name, header.value) for header in traced if header.name != ID_HEADER]
         delay_ms, at_ms = _timing(delay_s, at)
         self.id = row_id
         self.ref = f"{topic}:outbox:{row_id}"

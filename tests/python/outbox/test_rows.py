@@ -125,7 +125,7 @@ def test_mistakes_are_refused_before_any_insert(sqlite_engine):
             "not a Outbox": task.using(outbox=outbox).enqueue,
             "a topic's name": lambda: outbox.send(tx, "my orders", 1),
             "from 0 to 100 years": lambda: outbox.send(tx, "orders", 1, delay_s=float("nan")),
-            "with a time zone": lambda: outbox.send(tx, "orders", 1, at=dt.datetime.min),  # noqa: DTZ901
+            "with a time zone": lambda: outbox.send(tx, "orders", 1, at=dt.datetime.min),  # noqa: DTZ901 - the mistake
             "must be JSON": lambda: outbox.send(tx, "orders", b"{", schema=True),
             "needs schema": lambda: outbox.send(tx, "orders", 1, schema_version=2),
             "no deduplication_id": lambda: task.using(deduplication_id="once").using(outbox=tx),
