@@ -27,6 +27,17 @@ _TIMES: Final = {
     },
 }
 """For each pair of Avro type and logical type: the form of the text, and the number of digits after the seconds."""
+_UNITS: Final = {0: "days", 3: "milliseconds", 6: "microseconds", 9: "nanoseconds"}
+"""The unit of a stored date or time, by its number of digits after the seconds."""
+_DEBEZIUM_DIGITS: Final = {
+    "io.debezium.time.Date": 0,
+    **{
+        f"io.debezium.time.{prefix}{form}": digits
+        for form in ("Time", "Timestamp")
+        for prefix, digits in (("", 3), ("Micro", 6), ("Nano", 9))
+    },
+}
+"""Debezium gives its times no logical type, but one of these names in the attribute `connect.name`."""
 _EXAMPLES: Final = {
     "date": "2026-01-31",
     "time": "12:30:00",
@@ -126,6 +137,14 @@ def is_time(kind: AvroType) -> bool:
 
 def is_decimal(kind: AvroType) -> bool:
     return "logicalType" in kind.attributes and _scale_of(kind) is not None
+
+
+def unit_of(kind: AvroType) -> str | None:
+    """Return in words what the stored number of a date, time or decimal counts. Return None for any other type."""
+    if is_decimal(kind):
+        return f"the scale {_scale_of(kind)}"
+    digits = _time_form(kind)[1] if is_time(kind) else _DEBEZIUM_DIGITS.get(str(kind.attributes.get("connect.name")))
+    return None if digits is None else _UNITS[digits]
 
 
 def _time_form(kind: AvroType) -> tuple[str, int]:

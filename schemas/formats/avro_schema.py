@@ -11,6 +11,7 @@ from schemas.formats.avro_dialect import in_order_of_use, without_comments
 from schemas.formats.avro_normal_form import normal_form
 from schemas.formats.avro_payloads import AvroPayloads
 from schemas.formats.avro_types import AvroParser
+from schemas.formats.avro_units import changed_units
 from schemas.formats.avro_value_types import avro_value_types
 from schemas.formats.avro_values import JsonConverter, to_json
 from schemas.formats.parsed import (
@@ -50,7 +51,7 @@ class AvroSchema(ParsedSchema):
     def problems_reading(self, writer: Self) -> list[str]:
         from schemas.formats.avro_compatibility import problems_between  # noqa: PLC0415 - only registrations need it
 
-        return problems_between(self._library_schema, writer._library_schema)
+        return problems_between(self._library_schema, writer._library_schema) + changed_units(self._type, writer._type)
 
     @cached_property
     def _library_schema(self) -> Any:

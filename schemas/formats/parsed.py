@@ -44,7 +44,8 @@ class ParsedSchema(ABC):
     def problems_reading(self, writer: Self) -> list[str]:
         """Return the reasons why a reader with this schema could fail on records that were written with `writer`.
 
-        Each reason names its path in the schema. An empty list means that the schemas are compatible.
+        It also fails if it would certainly get other values than were written. Each reason names its path in the
+        schema. An empty list means that the schemas are compatible.
         """
 
     @abstractmethod
@@ -64,6 +65,14 @@ class ParsedSchema(ABC):
 
     def check_whole(self, payload: bytes) -> None:  # noqa: B027 - only Protobuf skips what it does not know
         """Raise MismatchError if `decode` leaves out a part of the payload."""
+
+
+def changed_values(difference: str) -> str:
+    """Return the problem for a difference with which a reader gets wrong values, and no error."""
+    return (
+        f"{difference}, which changes the values: add a new field instead, "
+        "or set the level NONE if a connector such as Debezium registers the schema by itself"
+    )
 
 
 def parse_json(text: str, name: str) -> Any:

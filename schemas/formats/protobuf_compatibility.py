@@ -1,7 +1,8 @@
 """Check whether a reader's Protobuf schema can read what a writer's schema writes, as Confluent's registry does.
 
 Fields are compared by their number and wire type. The reader must have every message type of the writer, because a
-record may have any of these types.
+record may have any of these types. Unlike in Confluent's registry, names count too where they show that values would
+change: fields must not swap their numbers, and the values of an enum must keep theirs.
 """
 
 from collections.abc import Iterator, Mapping
@@ -9,6 +10,7 @@ from typing import Any, Final
 
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto
 
+from schemas.formats.parsed import changed_values
 from schemas.formats.protobuf_files import File
 
 Problems = Iterator[str]
@@ -23,22 +25,28 @@ _ENCODINGS: Final = {
 
 
 class Types:
-    """A Protobuf file, with an index by full name of the message types in the file and in its imports."""
+    """A Protobuf file, with an index by full name of the messages and enums in the file and in its imports."""
 
     def __init__(self, file: File, imports: Mapping[str, File]) -> None:
         self.file = file
         self.messages: dict[str, Any] = {}
+        self.enums: dict[str, Any] = {}
         self.local_names: dict[str, str] = {}
-        """For the full name of each message type, the name without the package."""
+        """For the full name of each message and enum, the name without the package."""
         for descriptor in (*imports.values(), file):
-            self._add(descriptor.message_type, f".{descriptor.package}." if descriptor.package else ".", "")
+            package = f".{descriptor.package}." if descriptor.package else "."
+            self._add(descriptor.message_type, descriptor.enum_type, package, "")
 
-    def _add(self, messages: Any, package: str, outer: str) -> None:
+    def _add(self, messages: Any, enums: Any, package: str, outer: str) -> None:
+        for enum in enums:
+            name = outer + enum.name
+            self.enums[package + name] = enum
+            self.local_names[package + name] = name
         for message in messages:
             name = outer + message.name
             self.messages[package + name] = message
             self.local_names[package + name] = name
-            self._add(message.nested_type, package, f"{name}.")
+            self._add(message.nested_type, message.enum_type, package, f"{name}.")
 
     def kind_of(self, field: Any) -> str:
         if field.type_name in self.messages:
@@ -47,7 +55,9 @@ class Types:
 
 
 def problems_between(reader: Types, writer: Types) -> list[str]:
-    problems = list(_Comparison(reader, writer).all_messages(reader.file.message_type, writer.file.message_type, ""))
+    comparison = _Comparison(reader, writer)
+    problems = list(comparison.all_messages(reader.file.message_type, writer.file.message_type, ""))
+    problems += comparison.all_enums(reader.file.enum_type, writer.file.enum_type, "")
     if reader.file.package != writer.file.package:
         problems.insert(0, f"the reader's package is {reader.file.package!r}, the writer's {writer.file.package!r}")
     return problems
@@ -69,20 +79,45 @@ class _Comparison:
             else:
                 yield f"{outer}{message.name}: the reader lacks this message: keep it"
 
+    def all_enums(self, read: Any, written: Any, outer: str) -> Problems:
+        """Compare the enums of the same name, also those that only other files use."""
+        by_name = {enum.name: enum for enum in read}
+        for enum in written:
+            if enum.name in by_name:
+                yield from self._enum(by_name[enum.name], enum, outer + enum.name)
+
+    def _enum(self, read: Any, written: Any, path: str) -> Problems:
+        if (id(read), id(written)) in self._compared:
+            return
+        self._compared[id(read), id(written)] = read, written
+        former_numbers = {value.name: value.number for value in written.value}
+        for value in read.value:
+            if (former := former_numbers.get(value.name, value.number)) != value.number:
+                yield changed_values(
+                    f"{path}.{value.name}: the reader has the number {value.number}, the writer {former}"
+                )
+
     def _message(self, read: Any, written: Any, path: str) -> Problems:
         if (id(read), id(written)) in self._compared:
             return
         self._compared[id(read), id(written)] = read, written
         fields, former = ({field.number: field for field in message.field} for message in (read, written))
+        kept_names = {field.name for field in read.field} & {field.name for field in written.field}
         for number in sorted(fields.keys() | former.keys()):
             field = fields[number] if number in fields else former[number]
             at = f"{path}.{field.name} = {number}"
             if number in fields and number in former:
-                yield from self._field(field, former[number], at)
+                # If only one version has one of the two names, the field may just have been renamed.
+                former_name = former[number].name
+                if field.name != former_name and {field.name, former_name} <= kept_names:
+                    yield changed_values(f"{at}: the writer has this number for its field {former_name}")
+                else:
+                    yield from self._field(field, former[number], at)
             elif field.label == FieldDescriptorProto.LABEL_REQUIRED:
                 yield f"{at}: the field is required, and only the {'reader' if number in fields else 'writer'} has it"
         yield from _oneofs(_members(read), _members(written), fields.keys(), former.keys(), path)
         yield from self.all_messages(read.nested_type, written.nested_type, f"{path}.")
+        yield from self.all_enums(read.enum_type, written.enum_type, f"{path}.")
 
     def _field(self, field: Any, former: Any, path: str) -> Problems:
         kind = self._reader.kind_of(field)
@@ -106,6 +141,9 @@ class _Comparison:
             former_label = _label(former, self._writer)
             if label and former_label and label != former_label:
                 yield f"{path}: the reader's number is {label}, the writer's {former_label}"
+            if field.type_name in self._reader.enums and former.type_name in self._writer.enums:
+                enums = self._reader.enums[field.type_name], self._writer.enums[former.type_name]
+                yield from self._enum(*enums, self._reader.local_names[field.type_name])
 
 
 def _label(field: Any, types: Types) -> str:

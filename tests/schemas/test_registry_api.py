@@ -4,10 +4,12 @@ import asyncio
 import base64
 import io
 import json
+from functools import partial
 
 import pytest
 
 from schemas import decisions
+from schemas.model import Level
 from tests.api.http.harness.real_groups import C
 from tests.schemas.examples import ORDER, ORDER_WITH_NOTE, ORDERS, proto, record, text_of
 
@@ -80,6 +82,27 @@ async def test_an_incompatible_schema_is_refused_with_location_and_reason_but_a_
     assert (await api.try_register(name, ORDERS["JSON"], "JSON")).status == 409
     assert await api.register(name, record(("id", "int"))) == first
     assert await api.ok("GET", f"/subjects/{name}/versions") == [1, 2]
+
+
+async def test_another_time_unit_is_refused_at_every_level_but_none_and_stays_usable_once_registered(api, name):
+    old, new = (record(("at", {"type": "long", "logicalType": f"timestamp-{unit}"})) for unit in ("millis", "micros"))
+    old_id = await api.register(name, old)
+    check = partial(api.ok, "POST", f"/compatibility/subjects/{name}/versions", json={"schema": text_of(new)})
+    for level in set(Level) - {Level.NONE}:
+        await api.ok("PUT", f"/config/{name}", json={"compatibility": level})
+        refused = await api.try_register(name, new)
+        assert (refused.status, (await check())["is_compatible"]) == (409, False), level
+        assert "add a new field instead, or set the level NONE" in refused.body["message"]
+    await api.ok("PUT", f"/config/{name}", json={"compatibility": "NONE"})
+    new_id = await api.register(name, new)
+    await api.ok("PUT", f"/config/{name}", json={"compatibility": "FULL_TRANSITIVE"})
+    assert [await api.register(name, schema) for schema in (old, new)] == [old_id, new_id]
+    assert (await check())["is_compatible"]
+
+    imported = f"{name}-imported"
+    await api.ok("PUT", f"/mode/{imported}", json={"mode": "IMPORT"})
+    for schema, schema_id in ((old, old_id), (new, new_id)):
+        assert await api.register(imported, schema, id=schema_id) == schema_id
 
 
 async def test_of_registrations_that_exclude_each_other_one_succeeds(api, name):
