@@ -104,6 +104,3 @@ class RemoteStorage:
     async def trim(self, log: PartitionLog, leader_epoch: int, offset: int, *, timeout_s: float) -> None:
         start = NewStart(topic_id=log.topic_id, partition=log.partition, leader_epoch=leader_epoch, start_offset=offset)
         await self._context.commit(StorePartitions(changes=(start,)), timeout_s=timeout_s)
-
-    def has_producers(self, replica: Replica, leader_id: int) -> bool:
-        return self.service.producers.is_known(replica, leader_id)

@@ -9,7 +9,6 @@ from broker.remote.forgotten import ForgottenRecords
 from broker.remote.index_files import IndexFiles
 from broker.remote.leaders import Leaders
 from broker.remote.ownership import Ownership
-from broker.remote.producer_snapshots import ProducerSnapshots
 from broker.remote.reads import TieredReads
 from broker.remote.searches import TieredSearches
 from broker.remote.take_over import TakeOver, TakeOverPlan, marked_topics
@@ -34,7 +33,6 @@ class StoreService:
         index = IndexFiles(self.ownership, tasks, context.node.clock.wall_ms)
         self.reads = TieredReads(context, index, tasks)
         self.searches = TieredSearches(context, index, self.reads)
-        self.producers = ProducerSnapshots(context, tasks)
         self.leaders = Leaders(context, self.ownership, index, tasks)
         self.checkpoints = Checkpoints(context, self.ownership, self.leaders, tasks)
         self.forgotten = ForgottenRecords(context, self.ownership)
@@ -61,8 +59,6 @@ class StoreService:
             self.forgotten.on_image_change()
         if delta.created_topics or delta.changed_configs or delta.deleted_topics:
             self._find_marked_topics(image)
-        if delta.deleted_topics or delta.changed_brokers:
-            self.producers.forget_closed()
 
     def _find_marked_topics(self, image: Image) -> None:
         self._unopened = marked_topics(image, TAKE_OVER_MARK)

@@ -32,7 +32,7 @@ class FetchSettings:
     """Returns the cluster's secret, with which a fetcher logs in."""
     bounds: FetchingSettings
     has_producers: Callable[[Replica, int], bool] = lambda _replica, _leader_id: True
-    """Returns whether an empty replica of a tiered topic knows the producers of the records before its start.
+    """Returns whether an empty replica knows the producers of the records before its start.
 
     If it does not, the callback asks the given leader for them, and the replica is not fetched yet (S13).
     """

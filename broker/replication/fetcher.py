@@ -567,10 +567,10 @@ class LeaderFetcher:
                 self._session.want(key, followed.asked)
 
     def _awaits_producers(self, followed: FollowedPartition) -> bool:
-        """Whether an empty replica of a tiered topic must first get the producers' state from the leader (S13)."""
+        """Whether an empty replica must first get the producers' state from the leader (S13)."""
         replica = followed.replica
         log = followed.replica.log
-        is_empty = log.config.is_tiered and log.log_start_offset == log.log_end_offset
+        is_empty = 0 < log.log_start_offset == log.log_end_offset
         if not is_empty or self._settings.has_producers(replica, self.leader_id):
             return False
         followed.asked = None

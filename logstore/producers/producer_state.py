@@ -149,6 +149,11 @@ class ProducerState:
         """The greatest producer id that the log may have forgotten. Unknown producers up to it may use any sequence."""
         return self.entries.forgotten_up_to
 
+    @property
+    def knows_nothing(self) -> bool:
+        """Whether the state has no producer and may have forgotten any, like that of a log that was just emptied."""
+        return self.forgotten_up_to == ANYTHING_FORGOTTEN and not self.entries
+
     def snapshot(self) -> ProducerSnapshot:
         transactions = None if self.transactions is None else self.transactions.render()
         return ProducerSnapshot(self.entries.packed.copy(), self.forgotten_up_to, transactions)

@@ -30,6 +30,7 @@ from tests.simulation.harness.kinds import (
     FLOODS,
     GROUPS,
     LATE_JOINS,
+    LATE_RETRIES,
     MIRRORS,
     ONE_FAILURE,
     OPERATOR,
@@ -126,6 +127,11 @@ def test_s13_nodes_with_memory_for_few_producers_write_no_retry_twice(seed: int)
     outcomes = checked(seed, FEW_PRODUCERS).outcomes
     assert outcomes["new producer refused"]
     assert outcomes["nodes that forgot producers"]
+
+
+@each_seed(few(range(1)), many(range(1, 8)))
+def test_s13_replicas_that_began_empty_logs_write_no_retry_twice(seed: int) -> None:
+    assert checked(seed, LATE_RETRIES).faults["delete records"]
 
 
 @each_seed(

@@ -162,14 +162,16 @@ class ProducersAgainstModel(RuleBasedStateMachine):
 
     @rule(part=st.floats(0, 1))
     def truncate(self, part):
-        """A log that is truncated fully knows no producers."""
+        """A log that is truncated below its start knows no producers."""
         start, end = self.log.log_start_offset, self.log.log_end_offset
         offset = start + int((end - start) * part)
         new_end = next((batch.base_offset for batch in self.batches() if batch.next_offset > offset), end)
         self.log.truncate_to(offset)
         self.truncate_model()
-        if offset < end and (offset <= start or new_end < start):
-            self.written, self.lost_from = [], self.log.log_start_offset
+        if offset < end and new_end < start:
+            self.written = []
+        if offset < end and new_end <= start and not self.written:
+            self.lost_from = self.log.log_start_offset
 
     @rule(part=st.floats(0, 1))
     def delete_records(self, part):

@@ -16,6 +16,7 @@ from tests.simulation.harness.faults.few_producers import FewProducersCourse
 from tests.simulation.harness.faults.flapping_links import FlappingLinks
 from tests.simulation.harness.faults.floods import FloodCourse
 from tests.simulation.harness.faults.late_joins import LateJoinCourse
+from tests.simulation.harness.faults.late_retries import LateRetriesCourse, TrimmingNemesis
 from tests.simulation.harness.faults.nemesis import Nemesis
 from tests.simulation.harness.faults.outages import OutageCourse
 from tests.simulation.harness.faults.slow_disks import SlowDiskCourse
@@ -56,6 +57,7 @@ DISTANCE: Final = "distance"
 FLOODS: Final = "floods"
 LATE_JOINS: Final = "late-joins"
 FEW_PRODUCERS: Final = "few-producers"
+LATE_RETRIES: Final = "late-retries"
 DIFFERING_FILES: Final = "differing-files"
 OUTAGES: Final = "outages"
 SOLE_REPLICAS: Final = "sole-replicas"
@@ -101,6 +103,7 @@ KINDS: Final = {
     FLOODS: Kind(FloodCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
     LATE_JOINS: Kind(LateJoinCourse, Nemesis),
     FEW_PRODUCERS: Kind(FewProducersCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
+    LATE_RETRIES: Kind(LateRetriesCourse, TrimmingNemesis, ((3, 3), (4, 3))),
     DIFFERING_FILES: Kind(DifferingFilesCourse, Nemesis, ((3, 3), (3, 3), (4, 3)), ClusterWithFiles),
     OUTAGES: Kind(OutageCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
     SOLE_REPLICAS: Kind(SoleReplicaCourse, Nemesis, ((1, 1),)),

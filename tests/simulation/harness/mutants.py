@@ -26,6 +26,7 @@ from broker.handovers.unfit_handover import UnfitHandover
 from broker.leader_confirmations import LeaderConfirmations
 from broker.replication.fetcher import STALE_POLL_S, LeaderFetcher
 from broker.replication.fetchers import Fetchers
+from broker.replication.producer_snapshots import ProducerSnapshots
 from broker.replication.replica import Fetched, Replica
 from kraft.peers.deaths import Deaths
 from logstore.files.checkpoints import RecoveryPoint
@@ -54,6 +55,7 @@ from tests.simulation.harness.kinds import (
     FLAPPING,
     FLOODS,
     LATE_JOINS,
+    LATE_RETRIES,
     OPERATOR,
     OUTAGES,
     REPLICATION,
@@ -350,6 +352,14 @@ def a_restart_forgets_producers() -> Iterator[None]:
         producers._state = ProducerState()
 
     with patch.object(LogProducers, "begin_scan", begin):
+        yield
+
+
+@mutant(
+    "a replica that begins an empty log does not ask for the producers of deleted records", "S13", kind=LATE_RETRIES
+)
+def deleted_producers_are_not_copied() -> Iterator[None]:
+    with patch.object(ProducerSnapshots, "is_known", lambda *_: True):
         yield
 
 

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from broker.errors import StoreUnavailableError
 from broker.remote import leaders, uploads
-from broker.remote.producer_snapshots import ProducerSnapshots
 from broker.remote.reads import TieredReads
 from broker.remote.sweep import Sweep
+from broker.replication.producer_snapshots import ProducerSnapshots
 from logstore.log_answers import OffsetOutOfRangeError
 from logstore.partition_log import PartitionLog
 from metadata.remote.remote_state import NOTHING_UPLOADED

@@ -28,8 +28,6 @@ class PartitionCheckers(Checkers):
         """The nodes on which a power failure may have left a hole, until they open the log again."""
         self._sent_by_name = sent_by_name
         self._lacks_last_write: set[int] = set()
-        self._skipped_to = 0
-        """The highest offset after a trim at which a replica has begun an empty log, without the producers' state."""
         self._rotten: dict[int, range] = {}
         self._leading_processes: dict[int, OsProcess] = {}
         self._epoch_starts: dict[int, int] = {}
@@ -129,7 +127,6 @@ class PartitionCheckers(Checkers):
         shadow = self.shadows[node_id]
         if shadow.log_start_offset == shadow.log_end_offset:
             self.was_emptied(node_id)
-            self._skipped_to = max(self._skipped_to, min(shadow.log_start_offset, self.deleted_to))
 
     def watermark_moved(self, broker_id: int) -> None:
         self.starts_where_it_may(broker_id)
@@ -175,18 +172,14 @@ class PartitionCheckers(Checkers):
         self._require("S13", may_be, f"{values} are called out of order, they follow what lies at", last_offset)
 
     def healed(self) -> None:
-        """After healing: S1 on every assigned replica; S13, no value twice; S15, no value of a failed send.
-
-        S13 excepts the retry of a trimmed batch that a replica has skipped.
-        """
+        """After healing: S1 on every assigned replica; S13, no value twice; S15, no value of a failed send."""
         if self.state is None:
             return
         where: dict[int, int] = {}
         for offset, (_, value) in enumerate(self.committed):
             if value <= BROKERS_VALUE_MAX:
                 continue
-            is_unique = value not in where or where[value] < self._skipped_to
-            self._require("S13", is_unique, f"{value} lies at {offset} and at", where.get(value))
+            self._require("S13", value not in where, f"{value} lies at {offset} and at", where.get(value))
             self._require("S15", value not in self.failed, f"the send of {value} failed, it lies at", offset)
             where[value] = offset
         for node_id in self.state.replicas:
