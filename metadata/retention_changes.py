@@ -4,55 +4,36 @@ import math
 from collections.abc import Mapping
 from typing import Final
 
-from metadata import features
-from metadata.topic_configs import RETENTION_WAITS, in_force
-
+_WAITS: Final = "retention.waits"
 RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes")
 _UNITS: Final = {
-    "retention.ms": ((86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1000, "second"), (1, "ms")),
-    "retention.bytes": ((10**9, "GB"), (10**6, "MB"), (1000, "kB"), (1, "byte")),
+    "ms": ((86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1000, "second"), (1, "ms")),
+    "bytes": ((10**9, "GB"), (10**6, "MB"), (1000, "kB"), (1, "byte")),
 }
 
 Settings = Mapping[str, str]
 
 
-def retention_of(configs: Settings, defaults: Settings) -> dict[str, str]:
-    """Return the values of `RETENTION_KEYS` that are in force for a topic with these settings and defaults."""
-    return {key: in_force(key, configs, defaults) for key in RETENTION_KEYS}
-
-
-def retention_waits(configs: Settings, metadata_version: int) -> bool:
-    """Whether the `retention.ms` of a topic with these settings counts from the write, and waits for queues (S37)."""
-    is_like_default = "retention.ms" not in configs or configs.get(RETENTION_WAITS) == "true"
-    return is_like_default and metadata_version >= features.WAITING_RETENTION
-
-
-def waiting_flag(configs: Settings, inherited_ms: str, metadata_version: int) -> dict[str, str]:
-    """Return the flag for a copy of a topic with these settings, which stores the inherited `retention.ms` as its own.
-
-    Without the flag, the default of the original's cluster would become a hard limit.
-    """
-    needs_flag = "retention.ms" not in configs and inherited_ms != "-1"
-    return {RETENTION_WAITS: "true"} if needs_flag and metadata_version >= features.WAITING_RETENTION else {}
+def limit_of(settings: Settings, key: str) -> float:
+    """Return the `retention.ms` or `retention.bytes` that applies, which is infinite if it deletes nothing."""
+    return int(settings[key]) if "delete" in settings["cleanup.policy"] and int(settings[key]) >= 0 else math.inf
 
 
 def keeps_less(old: Settings, new: Settings) -> bool:
     """Whether the `new` result of `retention_of` could delete a record that the `old` result keeps."""
+    return has_lower_limit(old, new) or stops_waiting(old, new)
 
-    def limit(settings: Settings, key: str) -> float:
-        return int(settings[key]) if "delete" in settings["cleanup.policy"] and int(settings[key]) >= 0 else math.inf
 
-    return (
-        begins_compaction(old, new)
-        or stops_waiting(old, new)
-        or any(limit(new, key) < limit(old, key) for key in _UNITS)
-    )
+def has_lower_limit(old: Settings, new: Settings) -> bool:
+    """Whether compaction begins, or the limit of the age or the size falls."""
+    falls = any(limit_of(new, key) < limit_of(old, key) for key in ("retention.ms", "retention.bytes"))
+    return falls or begins_compaction(old, new)
 
 
 def stops_waiting(old: Settings, new: Settings) -> bool:
     """Whether a limit of the age begins to apply regardless of queues. `retention.waits` says whether each waits."""
     has_limit = "delete" in new["cleanup.policy"] and int(new["retention.ms"]) >= 0
-    return has_limit and old.get(RETENTION_WAITS) == "true" and new.get(RETENTION_WAITS) != "true"
+    return has_limit and old.get(_WAITS) == "true" and new.get(_WAITS) != "true"
 
 
 def begins_compaction(old: Settings, new: Settings) -> bool:
@@ -78,24 +59,25 @@ def changes_text(old: Settings, new: Settings, topic_name: str | None) -> str:
     """Return a sentence for each changed setting of a topic, or with None for each changed default."""
     subject = "The default {}" if topic_name is None else f"The {{}} of topic {topic_name}"
     sentences = [
-        f"{subject.format(key)} changes from {_in_words(key, old[key])} to {_in_words(key, new[key])}."
+        f"{subject.format(key)} changes from {in_words(key, old[key])} to {in_words(key, new[key])}."
         for key in RETENTION_KEYS
         if old[key] != new[key]
     ]
     if stops_waiting(old, new):
         sentences.append(
-            f"Without {RETENTION_WAITS}=true, a topic's own retention.ms goes by timestamps and waits for no queue."
+            f"Without {_WAITS}=true, a topic's own retention.ms goes by timestamps and waits for no queue."
         )
     return " ".join(sentences)
 
 
-def _in_words(key: str, value: str) -> str:
+def in_words(key: str, value: str) -> str:
     """Return a setting's value in the largest unit that fits, such as "7 days" or "30 ms"."""
-    if key not in _UNITS:
-        return repr(value)
+    units = _UNITS.get(key.rpartition(".")[2])
+    if units is None:
+        return repr(value) if key == "cleanup.policy" else value
     if int(value) < 0:
         return "no limit"
-    size, unit = next((sized_unit for sized_unit in _UNITS[key] if sized_unit[0] <= int(value)), _UNITS[key][-1])
+    size, unit = next((sized_unit for sized_unit in units if sized_unit[0] <= int(value)), units[-1])
     return counted(round(int(value) / size, 1), unit)
 
 

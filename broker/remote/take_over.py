@@ -34,8 +34,7 @@ from metadata.remote.topic_rules import (
     has_remote_storage,
 )
 from metadata.requests import AlterConfigsRequest, ConfigChange, CreatePartitionsRequest, CreateTopicRequest
-from metadata.retention_changes import waiting_flag
-from metadata.topic_configs import MIRROR_SOURCE, in_force
+from metadata.topic_configs import MIRROR_SOURCE, in_force, waiting_flag
 from wire.errors import RefusedError
 
 PRODUCER_ID_STEP: Final = 2**32

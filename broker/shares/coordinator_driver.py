@@ -206,6 +206,12 @@ class ShareCoordinatorDriver:
         await _note_progress(group, views, Pace())
         return views
 
+    async def inspect_all(
+        self, groups: list[tuple[GroupShard, ShareGroup]], *, asks_leaders: bool
+    ) -> list[list[PartitionView]]:
+        """Return the views of several groups, with one call to each leader, or from the stored states alone."""
+        return await self._inspect(groups, lambda _: asks_leaders)
+
     async def check_unused(self, group_id: str) -> None:
         """Raise NON_EMPTY_GROUP if the group has members or HTTP workers."""
         shard = self._groups.shard(group_id)

@@ -32,16 +32,14 @@ from cli.client.smaller_requests import ask_in_parts
 from cli.terminal.rendering import count
 from kraft_log.api_types import AclData
 from kraft_log.core.requests.session import CALLS
-from metadata.access.acl_rules import ALLOWED_BY, ANY_PRINCIPAL, AclRules, canonical_host
+from metadata.access.acl_rules import ALLOWED_BY, ANY_PRINCIPAL, AclRules, canonical_host, covering_patterns
 from metadata.access.acl_set import NO_ACLS
 from metadata.access.acls import (
     ANY_NAME,
     CLUSTER_NAME,
     Acl,
     Operation,
-    PatternType,
     Permission,
-    ResourcePattern,
     ResourceType,
 )
 from metadata.access.file_access import acl_settings
@@ -145,7 +143,7 @@ class AclPlanner:
             if acl.entry.permission is Permission.ALLOW:
                 allows.setdefault(acl.entry.principal, []).append(acl)
         for acl in self._added:
-            if self._allows_everyone and patterns.isdisjoint(_covering(acl.pattern)):
+            if self._allows_everyone and patterns.isdisjoint(covering_patterns(acl.pattern)):
                 resource = Resource(acl.pattern.resource_type.name, acl.pattern.name, acl.pattern.pattern_type.name)
                 yield f"So far, {resource_text(resource)} is open to everyone. Its first ACL shuts the others out."
             if acl.entry.permission is Permission.DENY:
@@ -169,7 +167,7 @@ class AclPlanner:
             remaining[acl.pattern] -= 1
             if acl.entry.permission is Permission.DENY and not self._removes_denies:
                 reason = "only --remove-denies removes a deny"
-            elif not any(remaining[pattern] for pattern in _covering(acl.pattern)) and self._allows_everyone:
+            elif not any(remaining[pattern] for pattern in covering_patterns(acl.pattern)) and self._allows_everyone:
                 reason = "without this last ACL, allow.everyone.if.no.acl.found would open the resource: add another"
             else:
                 removed.append(acl)
@@ -230,22 +228,13 @@ class AclPlanner:
                 return
 
 
-def _covering(pattern: ResourcePattern) -> Iterator[ResourcePattern]:
-    """Yield the patterns that match every resource which this pattern matches."""
-    yield pattern
-    yield ResourcePattern(pattern.resource_type, PatternType.LITERAL, ANY_NAME)
-    if (pattern.pattern_type, pattern.name) != (PatternType.LITERAL, ANY_NAME):
-        for length in range(1, len(pattern.name) + 1):
-            yield ResourcePattern(pattern.resource_type, PatternType.PREFIXED, pattern.name[:length])
-
-
 def _restricts(deny: Acl, allow: Acl) -> bool:
     """Whether a deny and an allow of the same user have an operation, a host and a resource in common."""
     hosts = {canonical_host(deny.entry.host), canonical_host(allow.entry.host)}
     return (
         (deny.entry.operation is Operation.ALL or allow.entry.operation in ALLOWED_BY[deny.entry.operation])
         and len(hosts - {ANY_NAME}) <= 1
-        and (deny.pattern in _covering(allow.pattern) or allow.pattern in _covering(deny.pattern))
+        and (deny.pattern in covering_patterns(allow.pattern) or allow.pattern in covering_patterns(deny.pattern))
     )
 
 

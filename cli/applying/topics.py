@@ -27,8 +27,15 @@ from metadata.access.acls import Operation, ResourceType
 from metadata.image import LATEST_METADATA_VERSION
 from metadata.keeping import GROWING, GROWN_MIN_IN_SYNC_REPLICAS
 from metadata.remote.topic_rules import STORAGE_ENABLE, has_remote_storage, is_compacted
-from metadata.retention_changes import keeps_less, retention_of, retention_waits, stops_waiting
-from metadata.topic_configs import MIN_IN_SYNC, RETENTION_QUEUE, RETENTION_WAITS, in_force
+from metadata.retention_changes import keeps_less, stops_waiting
+from metadata.topic_configs import (
+    MIN_IN_SYNC,
+    RETENTION_QUEUE,
+    RETENTION_WAITS,
+    in_force,
+    retention_of,
+    retention_waits,
+)
 
 SINGLE_READS_MAX: Final = 50
 """For more topics than this, the settings of all topics are listed."""

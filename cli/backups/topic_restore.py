@@ -27,8 +27,16 @@ from cli.client.questions import ask_or_warn
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from kraft_log.api_types import NewTopic
-from metadata.retention_changes import begins_compaction, compacted_letters_text, counted, retention_of, waiting_flag
-from metadata.topic_configs import DELETION_PROTECTION, MIRROR_SOURCE, RETENTION_WAITS, TAKES_DEAD_LETTERS, is_protected
+from metadata.retention_changes import begins_compaction, compacted_letters_text, counted
+from metadata.topic_configs import (
+    DELETION_PROTECTION,
+    MIRROR_SOURCE,
+    RETENTION_WAITS,
+    TAKES_DEAD_LETTERS,
+    is_protected,
+    retention_of,
+    waiting_flag,
+)
 from wire.identifiers import uuid_to_text
 
 STORE_SETTINGS: Final = ("remote.", "local.retention.", "log.remote.", "log.local.retention.")

@@ -20,7 +20,8 @@ from cli.local.data_directory import ADMIN, STORE_FOLDER, LocalNode
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import nodes_text
 from metadata.access.credentials import Users
-from metadata.retention_changes import begins_compaction, changes_text, keeps_less, retention_of
+from metadata.retention_changes import begins_compaction, changes_text, keeps_less
+from metadata.topic_configs import retention_of
 from runtime.system.processes import process_identity
 
 FIRST_USERS_KEY: Final = "first.users.directory"

@@ -7,6 +7,7 @@ no ACL at all, which is open to all if `allow_if_no_acl` is set.
 
 import functools
 import ipaddress
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from metadata.access.acl_set import AclSet
@@ -185,3 +186,12 @@ def canonical_host(host: str) -> str:
     except ValueError:
         return host
     return str(address.ipv4_mapped or address)
+
+
+def covering_patterns(pattern: ResourcePattern) -> Iterator[ResourcePattern]:
+    """Yield the patterns that match every resource which this pattern matches."""
+    yield pattern
+    yield ResourcePattern(pattern.resource_type, PatternType.LITERAL, ANY_NAME)
+    if (pattern.pattern_type, pattern.name) != (PatternType.LITERAL, ANY_NAME):
+        for length in range(1, len(pattern.name) + 1):
+            yield ResourcePattern(pattern.resource_type, PatternType.PREFIXED, pattern.name[:length])

@@ -62,6 +62,13 @@ class QuotaRules:
                 return Limit(per_second, limited_user, limited_client_id)
         return None
 
+    def limit_without_own(self, key: QuotaKey, entity: QuotaEntity) -> float | None:
+        """Return the limit of the clients of an entity that has none of this kind itself, or None if there is none."""
+        if entity.ip is not None:
+            return self.connection_limit(entity.ip)
+        limit = self.limit(key, QuotaClient(entity.user or ANY, entity.client_id or ANY))
+        return None if limit is None else limit.per_second
+
     def connection_limit(self, address: str) -> float | None:
         """Return how many connections a second this address may open, or None if it has no limit."""
         key = QuotaKey.CONNECTION_CREATION_RATE

@@ -24,6 +24,7 @@ RELEASED = {
         MIRRORED_QUEUES
         DELETED_POSITIONS
         MISSING_OFFSETS
+        LISTED_READERS
     """,
 }
 DECLARED = {name: version for name, version in vars(features).items() if name.isupper()}

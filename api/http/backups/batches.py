@@ -24,6 +24,9 @@ from api.http.protocol.node_headers import TOPIC_ID
 from api.http.protocol.query import Query
 from api.http.protocol.replies import Reply, body_reply, json_reply
 from api.http.reads.leader_reads import HIGH_WATERMARK, LAST_STABLE_OFFSET, LOG_START_OFFSET, take_turn
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import PARTITION
@@ -190,6 +193,7 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
     "copyKraftBatches",
     needs=(*WRITE_TOPIC, *ALTER_TOPIC),
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=NO_CONSEQUENCES,
     body={RECORD_BATCH: bytes},
     body_is_optional=True,
     example={"expected_offset": 0, "end_offset": 47},

@@ -12,7 +12,14 @@ from msgspec import Meta, Struct
 from api.http.access.needs import READ_IN_NAMED_GROUP
 from api.http.backups.named_groups import named_group_request
 from api.http.forwarding.coordinating import GroupRequest, at_coordinator
-from api.http.groups.group_offsets import OFFSETS_MAX, OffsetField, check_offsets, commit_forward, topic_by_name
+from api.http.groups.group_offsets import (
+    COMMIT_CONSEQUENCES,
+    OFFSETS_MAX,
+    OffsetField,
+    check_offsets,
+    commit_forward,
+    topic_by_name,
+)
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import PartitionField
@@ -64,6 +71,7 @@ class KeptOffsets(Struct):
     "copyKraftGroupOffsets",
     needs=READ_IN_NAMED_GROUP,
     second_copy=SecondCopy.HARMLESS,
+    consequences=COMMIT_CONSEQUENCES,
     body=GroupOffsetsCopy,
     example={"group_id": "restored-billing", "offsets": [{"topic_name": "orders", "partition_id": 0, "offset": 0}]},
     answers={200: KeptOffsets},

@@ -4,6 +4,8 @@ Kafka's protocol allows every name of up to 32,767 bytes, including the empty na
 The answers are empty, because the answers of the usual routes repeat the name for each offset.
 """
 
+from collections.abc import AsyncIterator
+
 from aiohttp import web
 from msgspec import structs
 
@@ -18,17 +20,22 @@ from api.http.access.needs import (
 from api.http.access.rights import client_rights
 from api.http.forwarding.coordinating import GroupRequest, at_coordinator
 from api.http.groups import group_configs
-from api.http.groups.group_offsets import GroupOffsetCommit, commit_wanted
+from api.http.groups.group_offsets import COMMIT_CONSEQUENCES, GroupOffsetCommit, commit_wanted
 from api.http.protocol.bodies import read_body
 from api.http.protocol.config_changes import AlteredConfigs, alteration_of
 from api.http.protocol.errors import bad_request
 from api.http.protocol.replies import no_content
+from api.http.routing.consequences import (
+    Proposal,
+    ProposedRequest,
+    require_insight,
+)
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.declared_input import parse_json_body
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.route import SecondCopy
-from api.http.shares.restore import ShareGroupRestore, restore_wanted
+from api.http.shares.restore import RESTORE_CONSEQUENCES, ShareGroupRestore, restore_wanted
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from wire.decoding import TEXT_BYTES_MAX
 
@@ -53,6 +60,7 @@ class NamedConfigChanges(AlteredConfigs, kw_only=True):
     "commitKraftNamedGroupOffsets",
     needs=READ_IN_NAMED_GROUP,
     second_copy=SecondCopy.HARMLESS,
+    consequences=COMMIT_CONSEQUENCES,
     body=NamedOffsetCommit,
     example={"group_id": "restored-billing", "offsets": [{"topic_name": "orders", "partition_id": 0, "offset": 0}]},
     answers={204: None},
@@ -77,6 +85,7 @@ async def post_commit(request: web.Request, context: Context) -> web.StreamRespo
     "restoreKraftNamedShareGroup",
     needs=READ_IN_NAMED_GROUP,
     second_copy=SecondCopy.HARMLESS,
+    consequences=RESTORE_CONSEQUENCES,
     body=NamedShareGroupRestore,
     example={
         "group_id": "restored-senders",
@@ -100,12 +109,20 @@ async def post_restore(request: web.Request, context: Context) -> web.StreamResp
     return await at_coordinator(request, restore, makes_topic=True, received=received)
 
 
+async def _config_consequences(proposed: ProposedRequest) -> AsyncIterator[Proposal]:
+    body = await proposed.body(NamedConfigChanges)
+    require_insight(on_group(Operation.ALTER_CONFIGS), body.group_id)
+    if not body.validate_only:
+        yield group_configs.group_proposal(proposed.node, body.group_id, alteration_of(body).changes)
+
+
 @route(
     "POST",
     CLUSTER + "/group-configs:alter",
     "updateKraftNamedGroupConfigs",
     needs=(on_group(Operation.ALTER_CONFIGS, NamedIn.BODY), NAME_DEAD_LETTERS, CREATE_DEAD_LETTERS),
     second_copy=SecondCopy.HARMLESS,
+    consequences=_config_consequences,
     example={"group_id": "billing", "data": [{"name": "consumer.session.timeout.ms", "value": "10000"}]},
 )
 async def post_configs(context: Context, body: NamedConfigChanges) -> None:

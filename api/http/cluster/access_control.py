@@ -6,7 +6,7 @@ has `force`.
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
 from http import HTTPStatus
 from typing import Final
 
@@ -19,6 +19,12 @@ from api.http.forwarding.forwarder import forwarder_of
 from api.http.forwarding.unanswered import broker_names
 from api.http.protocol.answers import Answer, Resource
 from api.http.protocol.errors import LOCKED_OUT, ApiError
+from api.http.routing.consequences import (
+    Consequence,
+    ProposedRequest,
+    clients_stop,
+    protection_ends,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -30,6 +36,7 @@ from broker.access.audit import LISTED_MAX, REQUESTER, Refusal
 from metadata.access.access_state import AccessControl
 from metadata.image import Broker
 from metadata.requests import SetAccessControlRequest
+from metadata.retention_changes import counted
 
 
 class NewAccessControl(Struct, forbid_unknown_fields=True):
@@ -74,12 +81,25 @@ async def get_access_control(request: web.Request, context: Context) -> AccessCo
     return await _state(request, context)
 
 
+async def _consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    is_enforced = proposed.node.authorizer.control is AccessControl.ON
+    will_be_enforced = (await proposed.body(NewAccessControl)).control is AccessControl.ON
+    if is_enforced and not will_be_enforced:
+        yield protection_ends("The ACLs are no longer enforced, so every client may do everything.")
+    elif will_be_enforced and not is_enforced:
+        yield clients_stop("Clients may then do only what the ACLs allow, also on open connections.")
+        if missing_count := len((await _state(proposed.request, proposed.context)).refusals):
+            sentence = f"{counted(missing_count, 'permission')} that clients used recently would be missing."
+            yield clients_stop(sentence, permissions=missing_count)
+
+
 @route(
     "PUT",
     CLUSTER + "/access-control",
     "updateKraftAccessControl",
     needs=unreported(ALTER_CLUSTER),
     second_copy=SecondCopy.HARMLESS,
+    consequences=_consequences,
     example={"control": "report"},
     errors={409: "you could not switch it off again: make a user an administrator first"},
 )

@@ -5,7 +5,7 @@ a parameter that is missing matches everything. But DELETE must give the resourc
 operation and the permission, even if only as `ANY`.
 """
 
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
 from enum import IntEnum
 from typing import Annotated, Final, TypeVar
 from urllib.parse import urlencode
@@ -15,10 +15,15 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from api.http.access.rights import client_rights
+from api.http.cluster.acl_consequences import of_added_acls, of_removed_acls
 from api.http.protocol.answers import Answer, Listing
 from api.http.protocol.errors import bad_request, lockout_as_conflict
 from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import SHOWN_MAX, Query, fields_of
+from api.http.routing.consequences import (
+    Consequence,
+    ProposedRequest,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.declared_input import query_of
@@ -163,12 +168,18 @@ async def list_acls(request: web.Request, context: Context, query: AclQuery) -> 
     return await links.reply(AclDataList, "/acls", data)
 
 
+async def _consequences_of_one(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    async for consequence in of_added_acls(proposed.node, [_acl(await proposed.body(NewAcl))]):
+        yield consequence
+
+
 @route(
     "POST",
     CLUSTER + "/acls",
     "createKafkaAcls",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=_consequences_of_one,
     example=_AN_ACL,
     answers={201: None},
     answer_headers={"Location": "The address of a list that has only this ACL."},
@@ -183,12 +194,19 @@ async def post_acl(request: web.Request, context: Context, body: NewAcl, query: 
     return web.Response(status=201, headers={"Location": _url(Links(request), acl)})
 
 
+async def _consequences_of_many(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    acls = await collect(map(_acl, (await proposed.body(NewAcls)).data))
+    async for consequence in of_added_acls(proposed.node, acls):
+        yield consequence
+
+
 @route(
     "POST",
     CLUSTER + "/acls:batch",
     "batchCreateKafkaAcls",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=_consequences_of_many,
     example={"data": [_AN_ACL, _AN_ACL | {"operation": "READ"}]},
     answers={201: None},
     errors=_CREATION_ERRORS,
@@ -218,12 +236,19 @@ async def _create(context: Context, wanted: Iterable[NewAcl], query: AclCreation
     return acls
 
 
+async def _deletion_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    acls = await select_acls(_filter(proposed.query_as(AclDeletionQuery)), proposed.node.image.access.acls)
+    for consequence in of_removed_acls(proposed.node, acls):
+        yield consequence
+
+
 @route(
     "DELETE",
     CLUSTER + "/acls",
     "deleteKafkaAcls",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=_deletion_consequences,
     query=AclDeletionQuery,
     example={"resource_type": "TOPIC", "pattern_type": "LITERAL", "operation": "ANY", "permission": "ANY"},
     errors={409: _LOCKS_OUT},

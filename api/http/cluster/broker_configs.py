@@ -5,7 +5,8 @@ broker.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import Any, Final, Literal
 
 import msgspec
@@ -26,6 +27,11 @@ from api.http.protocol.config_changes import (
     synonyms_of,
 )
 from api.http.routing.config_routes import ConfigRoutes, Data
+from api.http.routing.consequences import (
+    BrokerSettings,
+    ProposedRequest,
+    settings_after,
+)
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import BROKER, CLUSTER
@@ -37,10 +43,10 @@ from broker.configuration.restart_settings import without_settled
 from broker.configuration.stated_defaults import overruled_defaults
 from broker.node import Node
 from metadata.access.file_access import access_files
-from metadata.broker_settings import CLUSTER_WIDE, DYNAMIC_SETTINGS
+from metadata.broker_settings import CLUSTER_WIDE, DYNAMIC_SETTINGS, validate
 from metadata.file_defaults import FILE_DEFAULTS, value_in
 from metadata.image import Broker
-from metadata.requests import AlterBrokerConfigsRequest
+from metadata.requests import AlterBrokerConfigsRequest, ConfigChange
 from metadata.topic_configs import ConfigSource, ConfigType
 
 ASK_TIMEOUT_S: Final = 5.0
@@ -91,6 +97,11 @@ class _OtherBroker(Struct):
 _decoder: Final = msgspec.json.Decoder(_OtherBroker)
 
 
+def broker_proposal(node: Node, broker_id: int, changes: Iterable[ConfigChange]) -> BrokerSettings:
+    own = node.image.broker_configs.get(broker_id, {})
+    return BrokerSettings(broker_id, settings_after(own, changes, partial(validate, broker_id=broker_id)))
+
+
 class _DynamicConfigs(ConfigRoutes[int, Data]):
     """Changes the dynamic settings of one broker, or of all brokers if the owner is `CLUSTER_WIDE`."""
 
@@ -98,6 +109,12 @@ class _DynamicConfigs(ConfigRoutes[int, Data]):
         changes, validate_only = alteration
         wanted = AlterBrokerConfigsRequest(broker_id=owner, changes=changes, validate_only=validate_only)
         return without_settled(wanted, node.config, node.image.broker_configs)
+
+    async def proposal(self, proposed: ProposedRequest, changes: tuple[ConfigChange, ...]) -> BrokerSettings:
+        owner = proposed.number("broker_id") if "broker_id" in proposed.parameters else CLUSTER_WIDE
+        return broker_proposal(
+            proposed.node, owner, self.admin_request(proposed.node, owner, Alteration(changes)).changes
+        )
 
     async def apply(self, request: web.Request, owner: int, alteration: Alteration) -> None:
         """Make the changes. A connection above the limits on connections may change only those limits (L8)."""
@@ -229,6 +246,7 @@ async def list_configs(request: web.Request, context: Context, broker: Broker) -
     "updateKafkaBrokerConfigs",
     needs=ALTER_CONFIGS,
     second_copy=SecondCopy.HARMLESS,
+    consequences=of_broker.alter_consequences,
     example=_A_CHANGE,
 )
 async def alter_configs(request: web.Request, broker: Broker, body: AlteredConfigs) -> None:
@@ -256,6 +274,7 @@ async def get_config(request: web.Request, context: Context, broker: Broker) -> 
     "updateKafkaBrokerConfig",
     needs=ALTER_CONFIGS,
     second_copy=SecondCopy.HARMLESS,
+    consequences=of_broker.put_consequences,
     example={"value": "5000"},
     path_values=_A_SETTING,
 )
@@ -270,6 +289,7 @@ async def put_config(request: web.Request, broker: Broker, body: ConfigValue) ->
     "deleteKafkaBrokerConfig",
     needs=ALTER_CONFIGS,
     second_copy=SecondCopy.HARMLESS,
+    consequences=of_broker.delete_consequences,
     path_values=_A_SETTING,
 )
 async def delete_config(request: web.Request, broker: Broker) -> None:
@@ -289,6 +309,7 @@ async def list_cluster_configs(request: web.Request) -> ClusterConfigDataList:
     "updateKafkaClusterConfigs",
     needs=ALTER_CONFIGS,
     second_copy=SecondCopy.HARMLESS,
+    consequences=of_cluster.alter_consequences,
     example=_A_CHANGE,
 )
 async def alter_cluster_configs(request: web.Request, body: AlteredConfigs) -> None:
@@ -315,6 +336,7 @@ async def get_cluster_config(request: web.Request) -> ClusterConfigData:
     "updateKafkaClusterConfig",
     needs=ALTER_CONFIGS,
     second_copy=SecondCopy.HARMLESS,
+    consequences=of_cluster.put_consequences,
     example={"value": "5000"},
     path_values=_A_SETTING,
 )
@@ -329,6 +351,7 @@ async def put_cluster_config(request: web.Request, body: ConfigValue) -> None:
     "deleteKafkaClusterConfig",
     needs=ALTER_CONFIGS,
     second_copy=SecondCopy.HARMLESS,
+    consequences=of_cluster.delete_consequences,
     path_values=_A_SETTING,
 )
 async def delete_cluster_config(request: web.Request) -> None:

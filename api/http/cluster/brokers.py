@@ -6,6 +6,7 @@ service once. Each of these returns one entry for each follower broker, however 
 
 import asyncio
 from collections import Counter
+from collections.abc import AsyncIterator
 from typing import Final, NamedTuple
 
 import msgspec
@@ -19,6 +20,12 @@ from api.http.protocol.answers import Answer, PartialListing, Relationship, Reso
 from api.http.protocol.errors import ApiError
 from api.http.protocol.media import V2_MEDIA_TYPES
 from api.http.protocol.query import Query
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+    BrokerRemoval,
+    Proposal,
+    ProposedRequest,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import BROKER, CLUSTER
@@ -131,12 +138,17 @@ async def get_broker(request: web.Request, context: Context, query: BrokerQuery,
     return described
 
 
+async def _removal_consequences(proposed: ProposedRequest) -> AsyncIterator[Proposal]:
+    yield BrokerRemoval(proposed.number("broker_id"))
+
+
 @route(
     "DELETE",
     BROKER,
     "deleteKafkaBroker",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=_removal_consequences,
     errors={400: "the broker is running or has replicas: stop it, or reassign its replicas first"},
 )
 async def delete_broker(context: Context, broker: Broker) -> None:
@@ -144,7 +156,14 @@ async def delete_broker(context: Context, broker: Broker) -> None:
     await context.admin(UnregisterBrokerRequest(broker_id=broker.broker_id))
 
 
-@route("PUT", BROKER + "/drained", "markKraftBrokerDrained", needs=ALTER_CLUSTER, second_copy=SecondCopy.HARMLESS)
+@route(
+    "PUT",
+    BROKER + "/drained",
+    "markKraftBrokerDrained",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
+)
 async def put_drained(context: Context, broker: Broker) -> None:
     """Mark a broker as drained, so that it gets no replicas and no vote automatically.
 

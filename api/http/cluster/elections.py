@@ -5,7 +5,8 @@ running replica with the best log, and the answer says what is given up. A parti
 counts as a success.
 """
 
-from typing import Annotated, Literal
+from collections.abc import AsyncIterator
+from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
@@ -19,6 +20,11 @@ from api.http.cluster.partition_outcomes import (
 )
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import bad_request
+from api.http.routing.consequences import (
+    Consequence,
+    ProposedRequest,
+    loss_now,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -34,7 +40,10 @@ from broker.controller.unclean_elections import (
 from metadata.answers import AdminAnswer
 from metadata.integers import MAX_INT32
 from metadata.requests import ElectLeadersRequest, PartitionName
+from metadata.retention_changes import counted
 from wire.errors import ErrorCode
+
+LOSSES_SHOWN_MAX: Final = 20
 
 
 class Election(Struct, forbid_unknown_fields=True):
@@ -76,12 +85,30 @@ class ElectionOutcomes(Answer):
     failures: list[PartitionFailure]
 
 
+async def _consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    """Yield which leader an unclean election would give to the first partitions, and what that would give up."""
+    body = await proposed.body(Election)
+    if body.election != "UNCLEAN" or body.dry_run or body.partitions is None:
+        return
+    yield loss_now("An unclean election loses the acknowledged records that the new leader lacks.", records=None)
+    shown = body.partitions[:LOSSES_SHOWN_MAX]
+    names = [PartitionName(name=partition.topic_name, partition=partition.partition_id) for partition in shown]
+    planned = await _try_unclean(proposed.context, names, body.leader_id)
+    for row in planned.successes:
+        yield loss_now(f"{row.topic_name}-{row.partition_id}: broker {row.leader_id} would lead. {row.loss}")
+    for refused in planned.failures:
+        yield loss_now(f"{refused.topic_name}-{refused.partition_id}: {refused.message}", records=None)
+    if more_count := len(body.partitions) - len(shown):
+        yield loss_now(f"The losses of {counted(more_count, 'more partition')} are not counted.", records=None)
+
+
 @route(
     "POST",
     CLUSTER + "/partitions:elect-leaders",
     "electKafkaLeaders",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=_consequences,
     body_is_optional=True,
     example={"partitions": [{"topic_name": "orders", "partition_id": 0}]},
     status=207,

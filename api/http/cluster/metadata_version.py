@@ -3,11 +3,18 @@
 The version says which kinds of metadata the cluster may use. It can rise once all nodes run a newer release.
 """
 
+from collections.abc import AsyncIterator
+
 from aiohttp import web
 from msgspec import Struct
 
 from api.http.access.needs import ALTER_CLUSTER, LOGIN
 from api.http.protocol.answers import Resource
+from api.http.routing.consequences import (
+    Proposal,
+    ProposedRequest,
+    VersionRise,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -36,12 +43,17 @@ async def get_version(request: web.Request, context: Context) -> MetadataVersion
     return _resource(request, context)
 
 
+async def _consequences(proposed: ProposedRequest) -> AsyncIterator[Proposal]:
+    yield VersionRise((await proposed.body(NewMetadataVersion)).version)
+
+
 @route(
     "PUT",
     CLUSTER + "/metadata-version",
     "updateKraftMetadataVersion",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=_consequences,
     example={"version": LATEST_METADATA_VERSION},
 )
 async def put_version(request: web.Request, context: Context, body: NewMetadataVersion) -> MetadataVersionData:

@@ -1,5 +1,6 @@
 """The route `POST .../partitions/{partition_id}/replicas:repair`, which repairs damage or accepts its loss (S18)."""
 
+from collections.abc import AsyncIterator
 from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -7,6 +8,11 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from api.http.access.needs import ALTER_CLUSTER
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import EXISTS, ApiError
+from api.http.routing.consequences import (
+    Consequence,
+    ProposedRequest,
+    loss_now,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import PARTITION
@@ -90,12 +96,20 @@ class PartitionRepairData(Answer):
     """The first damaged offsets that no replica can repair."""
 
 
+async def _consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    topic = await proposed.topic()
+    name = f"{topic.name}-{proposed.partition(topic)}"
+    if (loss := (await proposed.body(PartitionRepair)).accept_loss) is not None:
+        yield loss_now(f"The damaged records of {name} from offset {loss.offset} on are given up for good.")
+
+
 @route(
     "POST",
     PARTITION + "/replicas:repair",
     "repairReplicas",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=_consequences,
     body_is_optional=True,
     example={},
     errors={409: "a replica does not respond or may still repair the damage, or the replicas have changed"},

@@ -4,6 +4,7 @@ That upkeep, in which the controller maintains the numbers of voters and replica
 """
 
 import contextlib
+from collections.abc import AsyncIterator
 from typing import Final, Literal
 
 import msgspec
@@ -11,9 +12,16 @@ from aiohttp import web
 from msgspec import Struct
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
+from api.http.cluster.broker_configs import broker_proposal
 from api.http.forwarding.forwarder import forwarder_of
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import EXISTS, NOT_FOUND, ApiError, bad_request
+from api.http.routing.consequences import (
+    Consequence,
+    Proposal,
+    ProposedRequest,
+    protection_ends,
+)
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -168,12 +176,18 @@ def _quorum(node: Node, status: QuorumStatus) -> QuorumData:
     )
 
 
+async def _manual_voters(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    if _settings(proposed.node).wanted_voters:
+        yield protection_ends("The cluster no longer replaces a lost voter by itself.")
+
+
 @route(
     "PUT",
     CLUSTER + "/quorum/voters/{broker_id}",
     "addKraftVoter",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=_manual_voters,
     errors=_VOTER_ERRORS,
 )
 async def put_voter(request: web.Request) -> VoterChangeData:
@@ -184,12 +198,23 @@ async def put_voter(request: web.Request) -> VoterChangeData:
     return await _change_voter(request, is_voter=True)
 
 
+async def _removal_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    voter_ids = proposed.node.quorum.status().voter_ids
+    if proposed.number("broker_id") in voter_ids and len(voter_ids) > 1:
+        voters_count = len(voter_ids) - 1
+        sentence = f"The number of voters falls to {voters_count}, so the cluster survives fewer failures."
+        yield protection_ends(sentence, voters=voters_count)
+    async for consequence in _manual_voters(proposed):
+        yield consequence
+
+
 @route(
     "DELETE",
     CLUSTER + "/quorum/voters/{broker_id}",
     "removeKraftVoter",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=_removal_consequences,
     errors=_VOTER_ERRORS,
 )
 async def delete_voter(request: web.Request) -> VoterChangeData:
@@ -222,18 +247,27 @@ async def get_keeping(context: Context) -> KeepingData:
     return _keeping(context.node)
 
 
+def _keeping_changes(body: NewKeeping) -> tuple[ConfigChange, ...]:
+    values = {WANTED_VOTERS: body.wanted_voters, REPLICA_MOVES: body.replica_moves}
+    return tuple(ConfigChange(name=name, value=str(value)) for name, value in values.items() if value is not None)
+
+
+async def _keeping_consequences(proposed: ProposedRequest) -> AsyncIterator[Proposal]:
+    yield broker_proposal(proposed.node, CLUSTER_WIDE, _keeping_changes(await proposed.body(NewKeeping)))
+
+
 @route(
     "PUT",
     CLUSTER + "/keeping",
     "updateKraftKeeping",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=_keeping_consequences,
     example={"replica_moves": "repair"},
 )
 async def put_keeping(context: Context, body: NewKeeping) -> KeepingData:
     """Configure the automatic repair of voters and replicas."""
-    values = {WANTED_VOTERS: body.wanted_voters, REPLICA_MOVES: body.replica_moves}
-    changes = tuple(ConfigChange(name=name, value=str(value)) for name, value in values.items() if value is not None)
+    changes = _keeping_changes(body)
     try:
         await context.admin(AlterBrokerConfigsRequest(broker_id=CLUSTER_WIDE, changes=changes))
     except RefusedError as refused:

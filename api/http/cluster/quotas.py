@@ -5,6 +5,8 @@ the default, which applies to all who have no quota of their own. `POST /quotas:
 none, and removes a limit that is given as null.
 """
 
+from collections.abc import AsyncIterator
+
 import msgspec
 from aiohttp import web
 from msgspec import UNSET, Struct, UnsetType
@@ -13,6 +15,11 @@ from api.http.access.needs import ALTER_CONFIGS, DESCRIBE_CONFIGS
 from api.http.protocol.answers import Listing, Resource
 from api.http.protocol.errors import bad_request
 from api.http.protocol.long_lists import ListReply
+from api.http.routing.consequences import (
+    Consequence,
+    ProposedRequest,
+    clients_stop,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -22,7 +29,7 @@ from broker.access.rule_checks import RuleChecks
 from broker.steps import sort
 from metadata.access.client_quotas import QuotaChanges, QuotaEntity, QuotaKey
 from metadata.access.quota_changes import FIELDS, checked_changes, checked_entity
-from metadata.access.quota_rules import ANY, list_position
+from metadata.access.quota_rules import ANY, QuotaRules, list_position
 from metadata.access.rule_flaws import never_applies, quota_flaw
 from metadata.bounds import MAX_ACLS_PER_COMMAND
 from metadata.requests import AlterClientQuotasRequest
@@ -87,12 +94,42 @@ async def list_quotas(request: web.Request, context: Context) -> ListReply[Quota
     return await links.reply(QuotaDataList, "/quotas", data)
 
 
+def _entity_of(data: QuotaEntityData) -> QuotaEntity:
+    return checked_entity((kind, name) for kind, field in FIELDS.items() if (name := getattr(data, field)) is not UNSET)
+
+
+async def _consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    """Yield each removed limit in whose place another quota applies."""
+    body = await proposed.body(AlteredQuotas)
+    if body.validate_only or len(body.data) > MAX_ACLS_PER_COMMAND:
+        return
+    before = proposed.node.image.access.quotas
+    after = dict(before)
+    removed = []
+    for quota in body.data:
+        entity = _entity_of(quota.entity)
+        changes = checked_changes(entity, quota.limits)
+        own = before.get(entity, {})
+        after[entity] = {key: limit for key, limit in {**own, **changes}.items() if limit is not None}
+        removed += [(entity, key) for key in own if key not in after[entity]]
+    rules = QuotaRules(after) if removed else None
+    for entity, key in removed:
+        if rules is not None and (limit := rules.limit_without_own(key, entity)) is not None:
+            names = msgspec.structs.asdict(entity).items()
+            owner = " and ".join(f"{field} {name or '(default)'}" for field, name in names if name is not None)
+            sentence = (
+                f"Without its own {key}, {owner} is not unlimited: a more general quota of {limit:,.15g} applies."
+            )
+            yield clients_stop(sentence, is_destructive=False)
+
+
 @route(
     "POST",
     CLUSTER + "/quotas:alter",
     "updateKraftQuotas",
     needs=ALTER_CONFIGS,
     second_copy=SecondCopy.HARMLESS,
+    consequences=_consequences,
     example={"data": [{"entity": {"user": "alice"}, "limits": {"producer_byte_rate": 1_000_000}}]},
 )
 async def alter_quotas(context: Context, body: AlteredQuotas) -> None:
@@ -106,9 +143,7 @@ async def alter_quotas(context: Context, body: AlteredQuotas) -> None:
     changes: dict[QuotaEntity, QuotaChanges] = {}
     checks = RuleChecks(context.node.authorizer, context.node.image.access.users, is_literal=body.literal)
     for quota in body.data:
-        entity = checked_entity(
-            (kind, name) for kind, field in FIELDS.items() if (name := getattr(quota.entity, field)) is not UNSET
-        )
+        entity = _entity_of(quota.entity)
         if entity in changes:
             raise bad_request(f"data has {msgspec.to_builtins(quota.entity)} twice: name it once")
         changes[entity] = checked_changes(entity, quota.limits)

@@ -3,6 +3,7 @@
 The controller checks a new assignment. The progress of a move comes from the partition's leader.
 """
 
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from typing import Annotated, Final
 
 from aiohttp import web
@@ -21,6 +22,12 @@ from api.http.forwarding.unanswered import silent_partitions
 from api.http.protocol.answers import Answer, PartialListing, Relationship, Resource
 from api.http.protocol.errors import NOT_FOUND, ApiError
 from api.http.protocol.replies import json_reply
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+    Consequence,
+    ProposedRequest,
+    protection_ends,
+)
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
@@ -42,6 +49,7 @@ from metadata.bounds import MAX_REPLICAS
 from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
 from metadata.requests import PartitionReassignment, ReassignPartitionsRequest
+from metadata.retention_changes import counted
 
 ReplicasField = Annotated[list[Annotated[int, Meta(ge=0, le=MAX_INT32)]], Meta(min_length=1, max_length=MAX_REPLICAS)]
 ThrottleField = Annotated[int, Meta(ge=1, le=MAX_INT64)]
@@ -213,12 +221,35 @@ def _resource(
     )
 
 
+def _fewer_replicas(wanted: Iterable[tuple[Topic, int, Sequence[int]]]) -> Iterator[Consequence]:
+    """Yield a consequence if some of these partitions would have fewer replicas than they are meant to have now."""
+    shrinking = []
+    for topic, index, replicas in wanted:
+        partition = topic.partitions[index]
+        if len(replicas) < (old_count := len(partition.replicas) - len(partition.removing_replicas)):
+            shrinking.append((len(replicas), f"{topic.name}-{index}", old_count))
+    if shrinking:
+        new_count, name, old_count = min(shrinking)
+        sentence = f"{name} goes from {counted(old_count, 'replica')} to {new_count}, so fewer failures can lose it."
+        if others_count := len(shrinking) - 1:
+            sentence += f" Replicas are also removed from {counted(others_count, 'other partition')}."
+        yield protection_ends(sentence, partitions=len(shrinking))
+
+
+async def _consequences_of_one(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    topic = await proposed.topic()
+    body = await proposed.body(NewReplicas)
+    for consequence in _fewer_replicas([(topic, proposed.partition(topic), body.replicas)]):
+        yield consequence
+
+
 @route(
     "PUT",
     PARTITION + "/reassignment",
     "updateKafkaReassignment",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=_consequences_of_one,
     example={"replicas": [1]},
     status=202,
 )
@@ -237,6 +268,7 @@ async def put_reassignment(
     "deleteKafkaReassignment",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=NO_CONSEQUENCES,
     errors={404: "the partition is not being reassigned"},
 )
 async def delete_reassignment(context: Context, topic: Topic, partition: int) -> None:
@@ -256,12 +288,25 @@ async def _reassign_one(
         raise refusal_error(context.node.image, refusal)
 
 
+async def _consequences_of_many(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    body = await proposed.body(Reassignments)
+    wanted = [
+        (topic, move.partition_id, move.replicas)
+        for move in body.reassignments
+        if (topic := proposed.node.image.topic(move.topic_name)) is not None
+        if move.replicas is not None and move.partition_id < len(topic.partitions)
+    ]
+    for consequence in () if body.validate_only else _fewer_replicas(wanted):
+        yield consequence
+
+
 @route(
     "POST",
     CLUSTER + "/partitions:reassign",
     "updateKafkaReassignments",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=_consequences_of_many,
     example={"reassignments": [{"topic_name": "orders", "partition_id": 0, "replicas": [1]}]},
     status=207,
 )

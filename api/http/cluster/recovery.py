@@ -1,5 +1,6 @@
 """The route that recovers a cluster that has lost a majority of its voters, or has older metadata than logs."""
 
+from collections.abc import AsyncIterator
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
@@ -7,6 +8,11 @@ from msgspec import Meta, Struct
 from api.http.access.needs import ALTER_CLUSTER
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import EXISTS, ApiError
+from api.http.routing.consequences import (
+    Consequence,
+    ProposedRequest,
+    loss_now,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -60,12 +66,19 @@ class RecoveryData(Answer, tag_field="kind", tag="KraftRecovery"):
     """The first of the topics that the metadata does not have. Their folders are set aside."""
 
 
+async def _consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    if not (await proposed.body(RecoveryRequest)).dry_run:
+        sentence = "The changes and records that only the lost nodes have are given up. A dry run says which."
+        yield loss_now(sentence, records=None)
+
+
 @route(
     "POST",
     CLUSTER + "/quorum:recover",
     "recoverKraftQuorum",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=_consequences,
     example={"dry_run": True},
     errors={409: "the cluster needs no recovery, or `lost_node_ids` are not exactly the nodes that are down"},
 )

@@ -15,6 +15,11 @@ from msgspec import Meta, Struct, structs
 from api.http.access.needs import ALTER_CLUSTER
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import EXISTS, RETRIABLE, ApiError
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+    always,
+    loss_later,
+)
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -124,6 +129,7 @@ class ConfirmationData(Answer, tag_field="kind", tag="KraftConfirmation"):
     "createKraftCheckpoint",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     errors={409: "no topic is tiered"},
 )
 async def post_checkpoint(context: Context) -> CheckpointData:
@@ -144,6 +150,9 @@ async def post_checkpoint(context: Context) -> CheckpointData:
     "confirmKraftPlaces",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=always(
+        loss_later("If this cluster is a copy whose original may run again, it will delete the original's records.")
+    ),
 )
 async def post_confirmation(context: Context) -> ConfirmationData:
     """Confirm that a cluster with moved directories is not a copy, so that it uses remote storage again.
@@ -164,6 +173,7 @@ async def post_confirmation(context: Context) -> ConfirmationData:
     "adoptKraftStoredTopics",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     example=_NEWEST | {"validate_only": True},
     errors={409: f"{_CONFLICT}; or another topic has one of the names"},
 )
@@ -191,6 +201,11 @@ async def post_adoption(request: web.Request, body: Adoption) -> AdoptionData:
     "takeOverKraftStore",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=always(
+        loss_later(
+            "This cluster will write and delete in the remote storage, which its former owner must never use again."
+        )
+    ),
     example=_NEWEST,
     errors={409: f"{_CONFLICT}; or a tiered topic is not restored yet"},
 )

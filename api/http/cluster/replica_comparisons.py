@@ -6,6 +6,9 @@ from msgspec import UNSET, UnsetType
 
 from api.http.access.needs import ALTER_CLUSTER
 from api.http.protocol.answers import Answer
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import PARTITION
@@ -46,7 +49,14 @@ class ReplicaComparisonData(Answer):
     """The followers whose logs start after the leader's. All replicas adopt such a start when that follower leads."""
 
 
-@route("POST", PARTITION + "/replicas:compare", "compareReplicas", needs=ALTER_CLUSTER, second_copy=SecondCopy.HARMLESS)
+@route(
+    "POST",
+    PARTITION + "/replicas:compare",
+    "compareReplicas",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
+)
 async def post_compare(context: Context, topic: Topic, partition: int) -> ReplicaComparisonData:
     """Check whether the in-sync replicas of a partition have the same records.
 

@@ -10,6 +10,9 @@ from msgspec import Meta, Struct
 
 from api.http.access.needs import ALTER_CONFIGS, DESCRIBE_CONFIGS
 from api.http.protocol.answers import Resource
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -41,6 +44,7 @@ async def get_throttle(request: web.Request, context: Context) -> ReplicationThr
     "updateKraftReplicationThrottle",
     needs=ALTER_CONFIGS,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     example={"bytes_per_s": 50_000_000},
 )
 async def put_throttle(request: web.Request, context: Context, body: NewReplicationThrottle) -> ReplicationThrottleData:

@@ -4,6 +4,7 @@ No answer contains a password. A new password replaces the credentials of all me
 names one mechanism.
 """
 
+from collections.abc import AsyncIterator
 from typing import Annotated, Final
 from urllib.parse import quote
 
@@ -18,12 +19,20 @@ from api.http.protocol.errors import lockout_as_conflict
 from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import Query
 from api.http.protocol.replies import Reply, json_reply
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+    Consequence,
+    ProposedRequest,
+    clients_stop,
+    loss_now,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.paths import path_text
 from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
+from metadata.access.acls import Permission, ResourceType
 from metadata.access.credentials import (
     MAX_ITERATIONS,
     MIN_ITERATIONS,
@@ -117,6 +126,7 @@ async def list_users(request: web.Request, context: Context) -> ListReply[UserDa
     "createKraftUser",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=NO_CONSEQUENCES,
     example={"user_name": "bob", "password": "correct horse battery"},
     status=201,
     answer_headers={"Location": "The address of the user."},
@@ -137,6 +147,7 @@ async def post_user(request: web.Request, context: Context, body: NewUser) -> Re
     "restoreKraftUser",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=NO_CONSEQUENCES,
     example={"user_name": "carol", "verifiers": {"SCRAM-SHA-256": _VERIFIER}},
     status=201,
     errors={409: "a user with that name exists already"},
@@ -149,12 +160,23 @@ async def post_restored_user(request: web.Request, context: Context, body: Resto
     return _user(Links(request), body.user_name, credentials)
 
 
+async def _password_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    name = proposed.parameters["user"]
+    mechanism = (await proposed.body(NewPassword)).mechanism
+    present = proposed.node.image.access.users.get(name, {})
+    if present and mechanism in (None, *present):
+        yield clients_stop(f"The old password of {name} stops working at once, so clients that use it can't log in.")
+        if client_rights().identity.principal == f"User:{name}":
+            yield clients_stop("You are logged in as this user. Update each file that has its password.")
+
+
 @route(
     "PUT",
     CLUSTER + "/users/{user}/password",
     "updateKraftUserPassword",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=_password_consequences,
     example={"password": "correct horse battery"},
 )
 async def put_password(request: web.Request, context: Context, body: NewPassword) -> None:
@@ -170,12 +192,28 @@ async def put_password(request: web.Request, context: Context, body: NewPassword
         await context.admin(AlterUserRequest(name=name, credentials=changed, replaces=False, time_ms=time_ms))
 
 
+async def _deletion_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    name = proposed.parameters["user"]
+    query = proposed.query_as(DeletionQuery)
+    access = proposed.node.image.access
+    if name not in access.users:
+        return
+    if query.mechanism is not None:
+        yield clients_stop(f"Clients can no longer log in as {name} with {query.mechanism.value}.")
+        return
+    yield clients_stop(f"Clients can no longer log in as {name}.")
+    acls = (acl for kind in ResourceType for acl in access.acls.about(kind, f"User:{name}"))
+    if not query.keep_rules and (acls_count := sum(acl.entry.permission is Permission.ALLOW for acl in acls)):
+        yield loss_now(f"{name} loses {acls_count:,} ACL{'s' * (acls_count > 1)}.", acls=acls_count)
+
+
 @route(
     "DELETE",
     CLUSTER + "/users/{user}",
     "deleteKraftUser",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=_deletion_consequences,
     errors={409: "you could no longer alter the cluster afterwards"},
 )
 async def delete_user(request: web.Request, context: Context, query: DeletionQuery) -> None:

@@ -29,6 +29,9 @@ from api.http.protocol.fields import PartitionField
 from api.http.protocol.group_errors import consumer_config_error, coordinator_unavailable, instance_not_found
 from api.http.protocol.media import V2_MEDIA_TYPES, content_type
 from api.http.protocol.replies import Reply, json_reply, no_content
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.declared_input import parse_json_body, query_of
@@ -183,6 +186,7 @@ async def at_instance(
     media_types=V2_MEDIA_TYPES,
     needs=JOIN_GROUP,
     second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    consequences=NO_CONSEQUENCES,
     via=partial(at_coordinator, makes_topic=True, is_repeatable=False),
     body=NewInstance,
     body_is_optional=True,
@@ -217,6 +221,7 @@ async def post_instance(received: GroupRequest) -> Reply[CreatedInstance]:
     "resumeConsumerInstance",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    consequences=NO_CONSEQUENCES,
     query=NumberedQuery,
     body=Resumption,
     example={
@@ -283,6 +288,7 @@ def _claim_of(request: web.Request, incarnation: str) -> Claim:
     "deleteConsumerInstance",
     needs=JOIN_GROUP,
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=NO_CONSEQUENCES,
     answers={204: None},
 )
 async def delete_instance(request: web.Request, query: IncarnationQuery) -> web.StreamResponse:
@@ -326,6 +332,7 @@ async def _store_departure(received: GroupRequest, member_ids: list[str]) -> Non
     "subscribeConsumerInstance",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     via=at_instance,
     query=NumberedQuery,
     example={"topics": ["orders"]},
@@ -380,6 +387,7 @@ async def get_subscription(_: GroupRequest, instance: ConsumerInstance) -> Subsc
     "unsubscribeConsumerInstance",
     needs=JOIN_GROUP,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     via=at_instance,
     query=NumberedQuery,
 )
@@ -394,6 +402,7 @@ async def delete_subscription(_: GroupRequest, instance: ConsumerInstance) -> No
     "assignConsumerInstance",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     via=at_instance,
     query=NumberedQuery,
     example={"partitions": [_A_PARTITION]},
@@ -429,6 +438,7 @@ async def get_assignments(_: GroupRequest, instance: ConsumerInstance) -> Assign
     "releaseConsumerInstance",
     needs=JOIN_GROUP,
     second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    consequences=NO_CONSEQUENCES,
     via=partial(at_instance, is_repeatable=False),
     query=NumberedQuery,
 )
@@ -447,6 +457,7 @@ async def post_release(_: GroupRequest, instance: ConsumerInstance) -> None:
     "seekConsumerInstance",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     via=at_instance,
     query=NumberedQuery,
     example={"offsets": [{**_A_PARTITION, "offset": 0}]},
@@ -465,6 +476,7 @@ async def post_positions(received: GroupRequest, instance: ConsumerInstance, bod
     "seekConsumerInstanceToBeginning",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     via=at_instance,
     query=NumberedQuery,
     example={"partitions": [_A_PARTITION]},
@@ -481,6 +493,7 @@ async def post_beginning(received: GroupRequest, instance: ConsumerInstance, bod
     "seekConsumerInstanceToEnd",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    consequences=NO_CONSEQUENCES,
     via=at_instance,
     query=NumberedQuery,
     example={"partitions": [_A_PARTITION]},
@@ -498,6 +511,7 @@ async def post_end(received: GroupRequest, instance: ConsumerInstance, body: Ins
     media_types=V2_MEDIA_TYPES,
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     answers={204: None, 200: list[InstanceCommit]},
     body=InstanceOffsets,
     body_is_optional=True,

@@ -1,5 +1,6 @@
 """The v3 routes that describe one consumer group, its members and their assignments, and that delete the group."""
 
+from collections.abc import AsyncIterator
 from typing import Final
 
 from api.http.access.needs import DESCRIBE_GROUP, on_group
@@ -19,6 +20,11 @@ from api.http.protocol.errors import NOT_FOUND, PARTITION_NOT_FOUND, ApiError
 from api.http.protocol.group_errors import IF_HAS_MEMBERS, coordinator_error, group_not_found, share_errors
 from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import SHOWN_MAX, parse_integer
+from api.http.routing.consequences import (
+    GroupDeletion,
+    Proposal,
+    ProposedRequest,
+)
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import GROUP
 from api.http.routing.paths import path_text
@@ -138,12 +144,17 @@ def _assignment(links: Links, group: Group, member: GroupMember, assigned: Topic
     )
 
 
+async def deletion_consequences(proposed: ProposedRequest) -> AsyncIterator[Proposal]:
+    yield GroupDeletion(proposed.parameters["group"])
+
+
 @route(
     "DELETE",
     GROUP,
     "deleteKafkaConsumerGroup",
     needs=(on_group(Operation.DELETE),),
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=deletion_consequences,
     via=at_coordinator,
     errors=IF_HAS_MEMBERS,
 )

@@ -4,6 +4,7 @@ The settings are metadata, so any node answers, and the group need not exist. On
 stored with the group, so the node asks the coordinator for them.
 """
 
+from collections.abc import Iterable
 from typing import Final
 from urllib.parse import quote
 
@@ -20,6 +21,11 @@ from api.http.protocol.config_changes import (
     ConfigValue,
 )
 from api.http.routing.config_routes import ConfigRoutes, fields_of
+from api.http.routing.consequences import (
+    GroupSettings,
+    ProposedRequest,
+    settings_after,
+)
 from api.http.routing.context import context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -31,8 +37,8 @@ from broker.node import Node
 from broker.shares.presets import UndecidedPresets
 from metadata.access.acls import Operation
 from metadata.dead_letter_topics import newly_named, would_be_created
-from metadata.group_configs import LAST_DECLARATION, find_config, last_declaration
-from metadata.requests import AlterGroupConfigsRequest
+from metadata.group_configs import LAST_DECLARATION, find_config, last_declaration, validate
+from metadata.requests import AlterGroupConfigsRequest, ConfigChange
 
 _DESCRIBE: Final = (on_group(Operation.DESCRIBE_CONFIGS),)
 CONFIGS: Final = CLUSTER + "/groups/{group}/configs"
@@ -91,6 +97,13 @@ class GroupConfigs(ConfigRoutes[str, GroupConfigData]):
                     client_rights().require(CREATE_DEAD_LETTERS, topic)
         return AlterGroupConfigsRequest(group_id=owner, changes=changes, validate_only=validate_only)
 
+    async def proposal(self, proposed: ProposedRequest, changes: tuple[ConfigChange, ...]) -> GroupSettings:
+        return group_proposal(proposed.node, proposed.parameters["group"], changes)
+
+
+def group_proposal(node: Node, group_id: str, changes: Iterable[ConfigChange]) -> GroupSettings:
+    return GroupSettings(group_id, settings_after(node.image.group_configs.get(group_id, {}), changes, validate))
+
 
 of_group: Final = GroupConfigs()
 
@@ -107,6 +120,7 @@ async def list_configs(request: web.Request) -> GroupConfigDataList:
     "updateKafkaGroupConfigBatch",
     needs=(*_ALTER, NAME_DEAD_LETTERS, CREATE_DEAD_LETTERS),
     second_copy=SecondCopy.HARMLESS,
+    consequences=of_group.alter_consequences,
     example={"data": [{"name": "consumer.session.timeout.ms", "value": "10000"}]},
 )
 async def alter_configs(request: web.Request, body: AlteredConfigs) -> None:
@@ -126,6 +140,7 @@ async def get_config(request: web.Request) -> GroupConfigData:
     "updateKafkaGroupConfig",
     needs=(*_ALTER, NAME_DEAD_LETTERS, CREATE_DEAD_LETTERS),
     second_copy=SecondCopy.HARMLESS,
+    consequences=of_group.put_consequences,
     example={"value": "10000"},
     path_values=_A_SETTING,
 )
@@ -140,6 +155,7 @@ async def put_config(request: web.Request, body: ConfigValue) -> None:
     "deleteKafkaGroupConfig",
     needs=_ALTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=of_group.delete_consequences,
     path_values=_A_SETTING,
 )
 async def delete_config(request: web.Request) -> None:

@@ -28,6 +28,10 @@ from api.http.protocol.group_errors import (
     group_not_empty,
 )
 from api.http.protocol.long_lists import ListReply
+from api.http.routing.consequences import (
+    always,
+    loss_now,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import GROUP
@@ -132,12 +136,18 @@ async def list_offsets(received: GroupRequest) -> ListReply[CommittedOffsetDataL
     return await links.reply(CommittedOffsetDataList, offsets_path(group.group_id), data)
 
 
+COMMIT_CONSEQUENCES: Final = always(
+    loss_now("The group skips the records that it has not read before its new offsets.", unread_records=None)
+)
+
+
 @route(
     "POST",
     GROUP + "/offsets:commit",
     "commitKafkaConsumerGroupOffsets",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
+    consequences=COMMIT_CONSEQUENCES,
     via=partial(at_coordinator, makes_topic=True),
     example={"offsets": [{"topic_name": "orders", "partition_id": 0, "offset": 0}]},
     errors=IF_HAS_MEMBERS,
@@ -275,6 +285,7 @@ def _members_count(received: GroupRequest) -> int:
     "deleteKafkaConsumerGroupOffsets",
     needs=(on_group(Operation.DELETE), on_topic(Operation.READ, NamedIn.BODY)),
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=always(loss_now("Without these offsets, consumers will skip records or read them again.")),
     via=at_coordinator,
     example={"partitions": [{"topic_name": "orders", "partition_id": 0}]},
     errors={409: "a member of the group is subscribed to the topic"},

@@ -7,14 +7,14 @@ replays, skips and clears no more than that dry run has shown.
 
 import asyncio
 import datetime as dt
-from collections.abc import Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from functools import partial
 from itertools import starmap
 from typing import Annotated, Any, Final, Literal, NamedTuple
 
 from msgspec import Meta, Struct
 
-from api.http.access.needs import READ_IN_GROUP
+from api.http.access.needs import READ_IN_GROUP, on_topic
 from api.http.access.rights import client_rights
 from api.http.forwarding.coordinating import GroupRequest, at_coordinator, confirm_coordinator
 from api.http.groups.consumer_groups import find_group
@@ -40,6 +40,15 @@ from api.http.protocol.group_errors import (
     share_errors,
 )
 from api.http.protocol.long_lists import ListReply, list_reply
+from api.http.routing.consequences import (
+    Consequence,
+    Proposal,
+    ProposedRequest,
+    Skipping,
+    loss_now,
+    protection_ends,
+    require_insight,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import GROUP
@@ -52,9 +61,10 @@ from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.share.resets import ResetEffect, effect_of
 from broker.groups.share.state import NOT_STARTED, SharedPartition
 from broker.steps import collect, gather, sort
-from metadata.access.acls import ResourceType
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
 from metadata.integers import MAX_INT64
+from metadata.retention_changes import counted
 from wire.errors import ErrorCode, RefusedError
 
 AT_ONCE: Final = 16
@@ -140,12 +150,43 @@ class _Move(NamedTuple):
     """How many offsets the log has before `offset`. A group that has no offset there yet skips them."""
 
 
+async def reset_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence | Proposal]:
+    """Word the counts of the dry run that the body has, which the reset itself does not exceed."""
+    wanted = await proposed.body(GroupOffsetReset)
+    _check_one_way(wanted)
+    if wanted.dry_run:
+        return
+    rows = wanted.offsets or []
+    if not rows or any(row.skipped_count is None or row.replayed_count is None for row in rows):
+        yield loss_now("The reset may skip records, or have them read again. A dry run counts them.", records=None)
+    is_queue = any(row.dead_count is not None for row in rows)
+    if skipped_count := sum(row.skipped_count or 0 for row in rows):
+        if is_queue:
+            yield loss_now(
+                f"This skips up to {counted(skipped_count, 'unfinished job')}.", unfinished_jobs=skipped_count
+            )
+        else:
+            yield loss_now(f"This skips up to {counted(skipped_count, 'unread record')}.", unread_records=skipped_count)
+    if replayed_count := sum(row.replayed_count or 0 for row in rows):
+        verb, noun = ("runs", "finished job") if is_queue else ("reads", "record")
+        sentence = f"This {verb} up to {counted(replayed_count, noun)} again."
+        yield protection_ends(sentence, is_destructive=False, replayed_records=replayed_count)
+    if dead_count := sum(row.dead_count or 0 for row in rows):
+        sentence = f"This clears {counted(dead_count, 'dead letter')}, whose jobs run again."
+        yield protection_ends(sentence, is_destructive=False, dead_letters=dead_count)
+    skipping = {(row.topic_name, row.partition_id): row.offset for row in rows if row.skipped_count != 0}
+    for name in {name for name, _ in skipping}:
+        require_insight(on_topic(Operation.READ), name)
+    yield Skipping(proposed.parameters["group"], skipping)
+
+
 @route(
     "POST",
     GROUP + "/offsets:reset",
     "resetKafkaConsumerGroupOffsets",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.RESOLVES_AGAIN,
+    consequences=reset_consequences,
     via=partial(at_coordinator, makes_topic=True),
     example={"topics": ["orders"], "to": "earliest"},
     errors=IF_HAS_MEMBERS,

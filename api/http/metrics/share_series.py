@@ -15,8 +15,7 @@ from api.http.groups.queue_counts import counts_of
 from api.http.metrics.exposition import Family, labels_of
 from broker.shares.deliveries import BOUNDS_S, PAIRS_MAX, Outcome
 from metadata.group_configs import is_paused
-from metadata.retention_changes import retention_waits
-from metadata.topic_configs import in_force
+from metadata.topic_configs import in_force, retention_waits
 
 if TYPE_CHECKING:
     from broker.node import Node

@@ -1,1 +1,6 @@
-"""The routes that count what a change would delete, for the questions of the commands and the console."""
+"""The judge of changes: it says what a proposed change destroys, and the commands and the console only show that.
+
+Routes declare their consequences as `routing/consequences.py` describes, and settings in `metadata/consequences.py`.
+`change_preview.py` is the route, `judge.py` hands each kind of proposal to its rules, and the other files are those
+rules. Nothing here changes the cluster.
+"""

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from functools import cache, partial
-from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Final, Protocol, TypeVar
 from urllib.parse import unquote, unquote_to_bytes
 
 from msgspec import Meta, Struct, inspect
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
 
     from aiohttp import web
+    from yarl import URL
 
     Reader = Callable[[str, str, str], str | int | bool | bytes]
     """A function that parses one parameter. It takes the name, the decoded text and the whole raw query string."""
@@ -46,10 +47,20 @@ class LenientQuery(Query):
     """
 
 
+class HasQuery(Protocol):
+    """A request, or one that a client only proposes."""
+
+    @property
+    def rel_url(self) -> URL: ...
+
+    @property
+    def query(self) -> Mapping[str, str]: ...
+
+
 Q = TypeVar("Q", bound=Query)
 
 
-def parse_query(kind: type[Q], request: web.Request) -> Q:
+def parse_query(kind: type[Q], request: HasQuery) -> Q:
     """Parse the request's query into an instance of `kind`. Raises ApiError (400) if the query does not fit it."""
     raw = request.rel_url.raw_query_string
     values: dict[str, Any] = {}
@@ -74,7 +85,7 @@ def parse_query(kind: type[Q], request: web.Request) -> Q:
         raise bad_request(f"the query must have {' and '.join(missing)}") from None
 
 
-def parse_lenient_query(kind: type[Q], request: web.Request) -> Q:
+def parse_lenient_query(kind: type[Q], request: HasQuery) -> Q:
     """Parse the request's query into a `LenientQuery`. A flag may be in any case here, such as `True` or `False`."""
     if not request.rel_url.raw_query_string:
         return kind()

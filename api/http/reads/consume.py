@@ -34,6 +34,9 @@ from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
 from api.http.reads.record_rendering import FetchedRecord, Form, PackedFetchedRecord
 from api.http.reads.record_shapes import JsonShape, PackedShape
 from api.http.reads.schema_decoding import RecordDecoder
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.overload import reserve_large_read
@@ -131,6 +134,7 @@ FetchResults = dict[int, Batches | ApiError]
     "consumeRecords",
     needs=READ_TOPIC,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     body_is_optional=True,
     example={"from_beginning": True},
     path_values={"partition": "-"},

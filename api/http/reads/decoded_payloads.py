@@ -10,6 +10,9 @@ from api.http.protocol.answers import Answer
 from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
 from api.http.protocol.in_flight import request_bytes
 from api.http.reads.schema_decoding import DECODED_BYTES_MAX
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import TOPIC
@@ -53,6 +56,7 @@ class DecodeResponse(Answer):
     "decodeKraftRecords",
     needs=READ_TOPIC,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     example={"payloads": ["Ag=="], "schema_id": 1},
     errors={404: "the topic or the schema does not exist"},
 )

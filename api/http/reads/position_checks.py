@@ -21,6 +21,7 @@ from api.http.reads.isolation import READ_COMMITTED
 from api.http.reads.leader_reads import FetchQuery, fetch_batches
 from api.http.reads.many_partitions import AT_ONCE
 from api.http.reads.record_shapes import PackedShape
+from api.http.routing.consequences import NO_CONSEQUENCES
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import TOPIC
@@ -74,6 +75,7 @@ class CheckedPosition(Answer):
     "checkKraftPosition",
     needs=READ_TOPIC,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     example={"partitions": [{"partition_id": 0, "offset": 0}]},
     errors={409: "the position does not apply to the topic any more"},
     quota=READS,

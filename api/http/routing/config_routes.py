@@ -1,7 +1,7 @@
 """What the routes share that read and change the settings of a topic, a group, a broker, or all brokers."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any, Generic, TypeVar
 
 from aiohttp import web
@@ -18,6 +18,10 @@ from api.http.protocol.config_changes import (
 )
 from api.http.protocol.errors import NOT_FOUND, ApiError
 from api.http.protocol.query import SHOWN_MAX
+from api.http.routing.consequences import (
+    Proposal,
+    ProposedRequest,
+)
 from api.http.routing.context import context_of
 from api.http.routing.resources import Links
 from broker.node import Node
@@ -51,6 +55,22 @@ class ConfigRoutes(ABC, Generic[Owner, Data]):
     @abstractmethod
     def admin_request(self, node: Node, /, owner: Owner, alteration: Alteration) -> AdminRequest:
         """Return the request that asks the controller to make these changes to the resource's settings."""
+
+    @abstractmethod
+    async def proposal(self, proposed: ProposedRequest, changes: tuple[ConfigChange, ...]) -> Proposal:
+        """Return these changes of the resource that the path names, in the form in which the judge takes them."""
+
+    async def alter_consequences(self, proposed: ProposedRequest) -> AsyncIterator[Proposal]:
+        changes, validate_only = alteration_of(await proposed.body(AlteredConfigs))
+        if not validate_only:
+            yield await self.proposal(proposed, changes)
+
+    async def put_consequences(self, proposed: ProposedRequest) -> AsyncIterator[Proposal]:
+        alteration = alteration_to(proposed.parameters["config"], await proposed.body(ConfigValue))
+        yield await self.proposal(proposed, alteration.changes)
+
+    async def delete_consequences(self, proposed: ProposedRequest) -> AsyncIterator[Proposal]:
+        yield await self.proposal(proposed, (ConfigChange(name=proposed.parameters["config"], operation="DELETE"),))
 
     async def list_all(self, request: web.Request, kind: type[L], owner: Owner) -> L:
         return Links(request).list_of(kind, self.path(owner), await self.settings(request, owner))

@@ -46,6 +46,7 @@ from api.http.protocol.bodies import read_body
 from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import Query
 from api.http.protocol.replies import Reply, json_reply, no_content
+from api.http.routing.consequences import Consequences
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import parse_json_body, query_parser
 from api.http.routing.paths import check_cluster, find_broker, find_partition, find_topic
@@ -87,6 +88,7 @@ class Details(TypedDict, total=False):
     answers: Mapping[int, Content | None]
     answer_headers: Mapping[str, str]
     errors: Mapping[int, str]
+    consequences: Consequences
     quota: QuotaKey
     changes_state: bool
     is_stream: bool
@@ -133,6 +135,7 @@ def route(
         handler = respond if via is None else _through(via, respond)
         declared = Route(method, path, handler if wrapper is None else wrapper(handler), needs, name, summary, **fields)
         assert declared.second_copy or not declared.is_write, f"{path}: every write declares `second_copy`"
+        assert declared.consequences or not declared.is_write, f"{path}: every write declares `consequences`"
         _declared[function.__module__].append(declared)
         return function
 

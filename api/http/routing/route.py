@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from aiohttp import web
@@ -100,6 +100,8 @@ class Route(NamedTuple):
     """Whether every temporary error is 503 (`writes/shippers.py`), and the handler itself applies the quota."""
     second_copy: SecondCopy | None = None
     """What the request does if it arrives twice. Every write must declare this, and a read has None."""
+    consequences: Callable[[Any], AsyncIterator[Any]] | None = None
+    """What the request destroys (`consequences.py`). Every write must declare this, and a read has None."""
 
     @property
     def may_be_repeated(self) -> bool:
@@ -134,7 +136,7 @@ def new_router(app: web.Application, routes: Iterable[Route]) -> web.UrlDispatch
     router = web.UrlDispatcher()
     known = app[ROUTES]
     known.clear()
-    for route in _in_matching_order(routes):
+    for route in in_matching_order(routes):
         # aiohttp's default pattern for a path parameter would not match a name that contains a brace.
         pattern = re.sub(r"\{(\w+)\}", r"{\1:[^/]+}", route.path)
         resource = router.add_resource(pattern)
@@ -144,7 +146,7 @@ def new_router(app: web.Application, routes: Iterable[Route]) -> web.UrlDispatch
     return router
 
 
-def _in_matching_order(routes: Iterable[Route]) -> list[Route]:
+def in_matching_order(routes: Iterable[Route]) -> list[Route]:
     """Sort routes so that a literal in a path is tried before a parameter, as `/topics/-` before `/topics/{topic}`.
 
     Apart from that, routes that come early stay early. That decides only how soon a route is found, and never which.

@@ -7,7 +7,7 @@ nothing and gets the first answer (D4).
 import datetime as dt
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from hashlib import blake2b
 from typing import Annotated, Any, Final
 
@@ -24,6 +24,12 @@ from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import BATCH, EXISTS, ApiError, bad_request
 from api.http.protocol.fields import PartitionField, date_time, timestamp_ms
 from api.http.protocol.query import Query
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+    Consequence,
+    ProposedRequest,
+    loss_now,
+)
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import SCHEDULES
@@ -142,6 +148,8 @@ class Cancellation(Answer):
     """True if the schedule was pending and will write no further record. False if it was delivered or never existed."""
 
 
+PERIODIC_PREFIX: Final = "task:"
+"""Begins the id of each schedule that the workers of a Python queue declare."""
 _one_decoder: Final = msgspec.json.Decoder(_ParsedSchedule)
 _many_decoder: Final = msgspec.json.Decoder(_ParsedSchedules)
 
@@ -152,6 +160,7 @@ _many_decoder: Final = msgspec.json.Decoder(_ParsedSchedules)
     "createKraftSchedule",
     needs=WRITE_TOPIC,
     second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    consequences=NO_CONSEQUENCES,
     headers=ABOUT_KEY,
     body=NewSchedule,
     example=_EXAMPLE,
@@ -180,6 +189,7 @@ async def post_schedule(
     "createKraftSchedules",
     needs=WRITE_TOPIC,
     second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    consequences=NO_CONSEQUENCES,
     headers=ABOUT_KEY,
     body=NewSchedules,
     example={"entries": [_EXAMPLE, {"id": "daily", "cron": "0 3 * * *", "timezone": "Europe/Berlin"}]},
@@ -199,12 +209,25 @@ async def post_schedules(request: web.Request, context: Context, topic: Topic) -
     return ScheduleReceipts(data=await _store(request, topic, body, entries))
 
 
+async def _cancel_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    topic = await proposed.topic()
+    schedule_id = proposed.parameters["schedule_id"]
+    if schedule_id.startswith(PERIODIC_PREFIX):
+        yield loss_now(
+            f"{schedule_id} is a periodic task, which its workers declare again within a minute, so it will keep "
+            "running. To stop it, remove its cron from the code and deploy the workers, or pause its queue."
+        )
+    else:
+        yield loss_now(f"The schedule {schedule_id} will write no further record to {topic.name}.", schedules=1)
+
+
 @route(
     "DELETE",
     SCHEDULES + "/{schedule_id}",
     "cancelKraftSchedule",
     needs=WRITE_TOPIC,
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=_cancel_consequences,
     headers=ABOUT_KEY,
 )
 async def delete_schedule(request: web.Request, context: Context, topic: Topic) -> Cancellation:

@@ -19,6 +19,9 @@ from api.http.protocol.answers import Answer, Listing
 from api.http.protocol.errors import bad_request
 from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import AnyText, Query
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.overload import limit_fan_out
@@ -118,6 +121,7 @@ async def list_owners(request: web.Request, context: Context, query: OwnerQuery)
     "transferKraftSchedules",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     example={"owner": "User:ANONYMOUS", "new_owner": "User:shop"},
 )
 async def transfer_schedules(request: web.Request, body: ScheduleTransfer) -> TransferredSchedules:

@@ -21,6 +21,9 @@ from api.http.protocol.media import OCTET_STREAM, STORE_FILE
 from api.http.protocol.query import AnyText, Query
 from api.http.protocol.replies import body_reply
 from api.http.reads.record_rendering import FetchedData, FetchedHeader, as_auto
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.overload import limit_fan_out
@@ -290,6 +293,7 @@ async def export_schedules(request: web.Request, context: Context, query: Export
     "restoreKraftSchedules",
     needs=(*WRITE_TOPIC, *ALTER_TOPIC),
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     body={OCTET_STREAM: bytes},
     example={},
     quota=WRITES,

@@ -5,6 +5,9 @@ from aiohttp import web
 from api.http.access.needs import ALTER_CLUSTER, ALTER_CONFIGS, LOGIN
 from api.http.protocol.answers import Answer
 from api.http.protocol.query import Query
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.path_templates import CLUSTER
 from api.http.schemas.registry_requests import ask, audited_change, registry_route
 from broker.schemas import calls
@@ -55,6 +58,7 @@ async def get_export(request: web.Request, query: ExportQuery) -> RegistryPage:
     CLUSTER + "/schemas:import",
     "importKraftSchemas",
     needs=ALTER_CONFIGS,
+    consequences=NO_CONSEQUENCES,
     example={
         "schemas": [{"schema_id": 100, "source": {"schema_type": "AVRO", "text": '"string"'}}],
         "versions": [{"subject": "orders-key", "version": 1, "schema_id": 100}],

@@ -3,6 +3,7 @@
 This module also has the routes with which clients ask about the registry itself, such as its id and version.
 """
 
+from collections.abc import AsyncIterator
 from enum import StrEnum
 from typing import Final, TypeVar
 
@@ -13,6 +14,13 @@ from api.http.access.needs import ALTER_CONFIGS, ALTER_SUBJECT, DESCRIBE_SUBJECT
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer
 from api.http.protocol.query import LenientQuery
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+    Consequence,
+    ProposedRequest,
+    clients_stop,
+    protection_ends,
+)
 from api.http.routing.context import Context
 from api.http.routing.declared_input import query_of
 from api.http.schemas.bodies import CurrentLevel, CurrentMode, LevelUpdate, ModeUpdate, UpdatedLevel
@@ -121,8 +129,26 @@ async def _get_mode(request: web.Request) -> CurrentMode:
     return CurrentMode(mode=settings.mode)
 
 
+def _scope_of(proposed: ProposedRequest) -> str:
+    subject = proposed.parameters.get("subject")
+    return "each subject without a value of its own" if subject is None else f"subject {subject}"
+
+
+async def _level_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    body = await proposed.body(LevelUpdate)
+    if (body.compatibility or body.compatibility_level or "").upper() == "NONE":
+        sentence = f"Any schema can then be added to {_scope_of(proposed)}, even one that breaks its consumers."
+        yield protection_ends(sentence, is_destructive=False)
+
+
 @registry_route(
-    "PUT", "/config", "updateGlobalConfig", needs=ALTER_CONFIGS, body=LevelUpdate, example={"compatibility": "FULL"}
+    "PUT",
+    "/config",
+    "updateGlobalConfig",
+    needs=ALTER_CONFIGS,
+    consequences=_level_consequences,
+    body=LevelUpdate,
+    example={"compatibility": "FULL"},
 )
 async def put_default_level(request: web.Request) -> UpdatedLevel:
     """Set the default compatibility level."""
@@ -134,6 +160,7 @@ async def put_default_level(request: web.Request) -> UpdatedLevel:
     "/config/{subject}",
     "updateSubjectConfig",
     needs=ALTER_SUBJECT,
+    consequences=_level_consequences,
     body=LevelUpdate,
     example={"compatibility": "FULL"},
 )
@@ -174,14 +201,33 @@ async def _set_normalize(request: web.Request, subject: str, *, normalize: bool 
         await ask(request, calls.SetSubjectNormalize(subject, normalize))
 
 
-@registry_route("PUT", "/mode", "updateGlobalMode", needs=ALTER_CONFIGS, body=ModeUpdate, example={"mode": "READWRITE"})
+async def _mode_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    if ((await proposed.body(ModeUpdate)).mode or "").upper() in ("READONLY", "IMPORT"):
+        yield clients_stop(f"Producers can no longer add schemas to {_scope_of(proposed)}.", is_destructive=False)
+
+
+@registry_route(
+    "PUT",
+    "/mode",
+    "updateGlobalMode",
+    needs=ALTER_CONFIGS,
+    consequences=_mode_consequences,
+    body=ModeUpdate,
+    example={"mode": "READWRITE"},
+)
 async def put_default_mode(request: web.Request, query: ModeQuery) -> CurrentMode:
     """Set the default mode of subjects."""
     return await _put_mode(request, query)
 
 
 @registry_route(
-    "PUT", "/mode/{subject}", "updateSubjectMode", needs=ALTER_SUBJECT, body=ModeUpdate, example={"mode": "READWRITE"}
+    "PUT",
+    "/mode/{subject}",
+    "updateSubjectMode",
+    needs=ALTER_SUBJECT,
+    consequences=_mode_consequences,
+    body=ModeUpdate,
+    example={"mode": "READWRITE"},
 )
 async def put_subject_mode(request: web.Request, query: ModeQuery) -> CurrentMode:
     """Set the mode of a subject.
@@ -201,13 +247,13 @@ async def _put_mode(request: web.Request, query: ModeQuery) -> CurrentMode:
     return CurrentMode(mode=mode)
 
 
-@registry_route("DELETE", "/config", "deleteGlobalConfig", needs=ALTER_CONFIGS)
+@registry_route("DELETE", "/config", "deleteGlobalConfig", needs=ALTER_CONFIGS, consequences=NO_CONSEQUENCES)
 async def delete_default_level(request: web.Request) -> CurrentLevel:
     """Reset the default compatibility level to BACKWARD."""
     return await _delete_level(request)
 
 
-@registry_route("DELETE", "/config/{subject}", "deleteSubjectConfig", needs=ALTER_SUBJECT)
+@registry_route("DELETE", "/config/{subject}", "deleteSubjectConfig", needs=ALTER_SUBJECT, consequences=NO_CONSEQUENCES)
 async def delete_subject_level(request: web.Request) -> CurrentLevel:
     """Reset a subject's compatibility level to the default."""
     return await _delete_level(request)
@@ -226,13 +272,13 @@ async def _delete_level(request: web.Request) -> CurrentLevel:
     return _current_level(in_force)
 
 
-@registry_route("DELETE", "/mode", "deleteGlobalMode", needs=ALTER_CONFIGS)
+@registry_route("DELETE", "/mode", "deleteGlobalMode", needs=ALTER_CONFIGS, consequences=NO_CONSEQUENCES)
 async def delete_default_mode(request: web.Request) -> CurrentMode:
     """Reset the default mode of subjects to READWRITE."""
     return await _delete_mode(request)
 
 
-@registry_route("DELETE", "/mode/{subject}", "deleteSubjectMode", needs=ALTER_SUBJECT)
+@registry_route("DELETE", "/mode/{subject}", "deleteSubjectMode", needs=ALTER_SUBJECT, consequences=NO_CONSEQUENCES)
 async def delete_subject_mode(request: web.Request) -> CurrentMode:
     """Reset a subject's mode to the default."""
     return await _delete_mode(request)

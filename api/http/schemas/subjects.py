@@ -1,5 +1,6 @@
 """`/subjects` and `/compatibility`: register, look up, check, list and delete the versions of subjects."""
 
+from collections.abc import AsyncIterator
 from typing import Final
 
 from aiohttp import web
@@ -18,6 +19,13 @@ from api.http.protocol.errors import bad_request
 from api.http.protocol.long_lists import ListReply, array_reply
 from api.http.protocol.query import LenientQuery
 from api.http.protocol.replies import body_reply
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+    Consequence,
+    ProposedRequest,
+    clients_stop,
+    loss_now,
+)
 from api.http.routing.path_templates import SUBJECT
 from api.http.routing.route import SecondCopy
 from api.http.schemas.bodies import (
@@ -170,7 +178,13 @@ async def _check_given(request: web.Request, source: SchemaSource) -> SchemaSour
 
 
 @registry_route(
-    "POST", SUBJECT, "lookUpSchema", needs=DESCRIBE_SUBJECT, body=RegisterSchemaRequest, example={"schema": _A_SCHEMA}
+    "POST",
+    SUBJECT,
+    "lookUpSchema",
+    needs=DESCRIBE_SUBJECT,
+    consequences=NO_CONSEQUENCES,
+    body=RegisterSchemaRequest,
+    example={"schema": _A_SCHEMA},
 )
 async def look_up(request: web.Request, query: VersionQuery) -> RegisteredSchema:
     """Find a schema among the versions of a subject."""
@@ -184,6 +198,7 @@ async def look_up(request: web.Request, query: VersionQuery) -> RegisteredSchema
     SUBJECT + "/versions",
     "registerSchema",
     needs=REGISTER_SCHEMA,
+    consequences=NO_CONSEQUENCES,
     body=RegisterSchemaRequest,
     example={"schema": _A_SCHEMA},
     errors={409: "the schema is not compatible: the message has each place and reason"},
@@ -223,6 +238,7 @@ async def register_audited(client: SchemaClient, call: calls.RegisterSchema) -> 
     "/compatibility" + SUBJECT + "/versions",
     "checkCompatibility",
     needs=DESCRIBE_SUBJECT,
+    consequences=NO_CONSEQUENCES,
     body=CheckSchemaRequest,
     example={"schema": _A_SCHEMA},
 )
@@ -236,6 +252,7 @@ async def check_against_subject(request: web.Request, query: CheckQuery) -> Comp
     "/compatibility" + VERSION,
     "checkCompatibilityWithVersion",
     needs=DESCRIBE_SUBJECT,
+    consequences=NO_CONSEQUENCES,
     body=CheckSchemaRequest,
     example={"schema": _A_SCHEMA},
 )
@@ -255,13 +272,32 @@ async def _check(request: web.Request, query: CheckQuery) -> CompatibilityCheck:
     return CompatibilityCheck(is_compatible=not problems, messages=problems if query.verbose else [])
 
 
-@registry_route("DELETE", VERSION, "deleteSubjectVersion", needs=ALTER_SUBJECT, second_copy=SecondCopy.RESOLVES_AGAIN)
+async def _deletion_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    name = f"subject {proposed.parameters['subject']}"
+    if "version" in proposed.parameters:
+        name = f"version {proposed.parameters['version']} of {name}"
+    if proposed.query_as(DeletionQuery).permanent:
+        yield loss_now(
+            f"Records that were written with {name} can't be decoded, unless another subject has its schema."
+        )
+    else:
+        yield clients_stop(f"Producers can no longer look up {name}. Its records stay readable.")
+
+
+@registry_route(
+    "DELETE",
+    VERSION,
+    "deleteSubjectVersion",
+    needs=ALTER_SUBJECT,
+    second_copy=SecondCopy.RESOLVES_AGAIN,
+    consequences=_deletion_consequences,
+)
 async def delete_version(request: web.Request, query: DeletionQuery) -> int:
     """Delete a version."""
     return (await _delete_versions(request, query))[0]
 
 
-@registry_route("DELETE", SUBJECT, "deleteSubject", needs=ALTER_SUBJECT)
+@registry_route("DELETE", SUBJECT, "deleteSubject", needs=ALTER_SUBJECT, consequences=_deletion_consequences)
 async def delete_subject(request: web.Request, query: DeletionQuery) -> list[int]:
     """Delete all versions of a subject."""
     return await _delete_versions(request, query)

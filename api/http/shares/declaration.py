@@ -1,6 +1,6 @@
 """`PUT Q`: creates a queue before its first worker, and gives it the settings that an application declares."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Annotated, Final, Literal
 
 from aiohttp import web
@@ -9,11 +9,16 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from api.http.access.needs import CREATE_DEAD_LETTERS, NAME_DEAD_LETTERS, READ_IN_GROUP, on_group
 from api.http.access.rights import client_rights
 from api.http.forwarding.coordinating import group_of
-from api.http.groups.group_configs import of_group
+from api.http.groups.group_configs import group_proposal, of_group
 from api.http.protocol.answers import Answer
 from api.http.protocol.config_changes import Alteration
 from api.http.protocol.config_values import MAX_VALUE_CHARACTERS
 from api.http.protocol.errors import RETRIABLE, ApiError, from_refusal
+from api.http.routing.consequences import (
+    Proposal,
+    ProposedRequest,
+    require_insight,
+)
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
@@ -54,12 +59,31 @@ class DeclaredQueue(Answer):
     """The names in `configs` that were not set because someone has deleted their declared value, if there are any."""
 
 
+def _changes_of(
+    own: Mapping[str, str], wanted: Mapping[str, str], *, overwrite: bool | Literal["declared"]
+) -> tuple[ConfigChange, ...]:
+    if overwrite == "declared":
+        return tuple(ConfigChange(name=name, value=value) for name, value in follow_declaration(own, wanted).items())
+    names = (name for name in wanted if name not in own or (overwrite and own[name] != wanted[name]))
+    return tuple(ConfigChange(name=name, value=wanted[name]) for name in names)
+
+
+async def _consequences(proposed: ProposedRequest) -> AsyncIterator[Proposal]:
+    body = await proposed.body(QueueDeclaration)
+    group_id = proposed.parameters["group"]
+    wanted = {name: validate(name, text) for name, text in body.configs.items()}
+    if changes := _changes_of(proposed.node.image.group_configs.get(group_id, {}), wanted, overwrite=body.overwrite):
+        require_insight(_CHANGE_SETTINGS, group_id)
+        yield group_proposal(proposed.node, group_id, changes)
+
+
 @route(
     "PUT",
     SHARE_GROUP,
     "declareKraftShareGroup",
     needs=(*READ_IN_GROUP, CREATE_DEAD_LETTERS, NAME_DEAD_LETTERS),
     second_copy=SecondCopy.HARMLESS,
+    consequences=_consequences,
     example={"topics": ["orders"]},
     path_values=A_SHARE_GROUP,
     errors={409: "a group of another type has the name, or `dlq.GROUP` exists and takes no dead letters"},
@@ -97,15 +121,11 @@ async def _declare(
     group_id = group_of(request)
 
     def changes() -> tuple[ConfigChange, ...]:
-        own = context.node.image.group_configs.get(group_id, {})
-        if overwrite == "declared":
-            values = follow_declaration(own, wanted)
-            may_change = client_rights().may(Operation.ALTER_CONFIGS, ResourceType.GROUP, group_id)
-            if values.keys() == {SHARE_DECLARED} and not may_change:
-                return ()  # an operator has made the changes for this client
-            return tuple(ConfigChange(name=name, value=value) for name, value in values.items())
-        names = (name for name in wanted if name not in own or (overwrite and own[name] != wanted[name]))
-        return tuple(ConfigChange(name=name, value=wanted[name]) for name in names)
+        found = _changes_of(context.node.image.group_configs.get(group_id, {}), wanted, overwrite=overwrite)
+        only_remembers = overwrite == "declared" and [change.name for change in found] == [SHARE_DECLARED]
+        if only_remembers and not client_rights().may(Operation.ALTER_CONFIGS, ResourceType.GROUP, group_id):
+            return ()  # an operator has made the changes for this client
+        return found
 
     if unchecked := changes():
         client_rights().require(_CHANGE_SETTINGS, group_id)

@@ -16,6 +16,9 @@ from api.http.protocol.answers import Answer
 from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField
 from api.http.protocol.group_errors import NO_DEAD_LETTERS, NOT_CANCELLABLE
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.routing.route import SecondCopy
@@ -80,6 +83,7 @@ class CancelKeyResponse(Answer):
     "runKraftShareGroupJobsNow",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=NO_CONSEQUENCES,
     via=at_queue_coordinator,
     example={"jobs": []},
     path_values=A_SHARE_GROUP,
@@ -113,6 +117,7 @@ async def post_run_now(received: GroupRequest, body: RunNowRequest) -> RunNowRes
     "cancelKraftShareGroupJob",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     via=at_queue_coordinator,
     example={"topic_name": "orders", "partition_id": 0, "offset": 7, "delivery_count": 1},
     path_values=A_SHARE_GROUP,
@@ -145,6 +150,7 @@ async def post_cancel(received: GroupRequest, body: ChosenJob) -> None:
     "cancelKraftShareGroupKey",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=NO_CONSEQUENCES,
     via=at_queue_coordinator,
     example={"topic_name": "orders", "partition_id": 0, "key": "alice", "end_offset": 7},
     path_values=A_SHARE_GROUP,

@@ -3,6 +3,9 @@
 from aiohttp import web
 
 from api.http.access.needs import WRITE_TOPIC
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import TOPIC
@@ -13,7 +16,14 @@ from metadata.requests import BARRIER, AlterConfigsRequest, ConfigChange
 from metadata.topic_configs import RETENTION_JOBS
 
 
-@route("POST", TOPIC + "/jobs:keep", "keepKraftTopicJobs", needs=WRITE_TOPIC, second_copy=SecondCopy.HARMLESS)
+@route(
+    "POST",
+    TOPIC + "/jobs:keep",
+    "keepKraftTopicJobs",
+    needs=WRITE_TOPIC,
+    second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
+)
 async def post_keep(request: web.Request, context: Context) -> None:
     """Keep a topic's records from the default retention while no queue reads the topic.
 

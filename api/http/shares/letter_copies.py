@@ -14,6 +14,9 @@ from api.http.forwarding.coordinating import GroupRequest
 from api.http.protocol.answers import Answer
 from api.http.protocol.fields import OffsetField, PartitionField
 from api.http.protocol.list_limits import HEADERS_MAX
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.routing.route import SecondCopy
@@ -53,6 +56,7 @@ class CopyCheck(Answer):
     "checkKraftShareGroupLetterCopy",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     via=at_queue_coordinator,
     example={"topic_name": "orders", "partition_id": 0, "offset": 7, "seal": "1.2.3"},
     path_values=A_SHARE_GROUP,

@@ -10,10 +10,10 @@ from msgspec import structs
 from api.http.access.needs import READ_IN_GROUP, SEE_GROUPS, SEE_OFFSETS, on_group
 from api.http.forwarding.coordinating import GroupRequest, at_coordinator
 from api.http.forwarding.unanswered import partition_name
-from api.http.groups.consumer_groups import delete_share_group
+from api.http.groups.consumer_groups import delete_share_group, deletion_consequences
 from api.http.groups.group_listing import GroupQuery, list_facts
 from api.http.groups.group_resources import GroupFacts, StateName, facts_of
-from api.http.groups.offset_resets import GroupOffsetReset, ResetOffsetDataList, reset_offsets
+from api.http.groups.offset_resets import GroupOffsetReset, ResetOffsetDataList, reset_consequences, reset_offsets
 from api.http.groups.queue_counts import QueueCounts, counts_of, visible_views
 from api.http.protocol.answers import Answer, Listing, Relationship, Resource
 from api.http.protocol.group_errors import IF_IN_USE, share_errors, share_group_not_found
@@ -212,6 +212,7 @@ def _http_workers(views: list[PartitionView]) -> list[HttpWorkerData]:
     "resetKraftShareGroupOffsets",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.RESOLVES_AGAIN,
+    consequences=reset_consequences,
     via=partial(at_coordinator, makes_topic=True),
     example={"topics": ["orders"], "to": "earliest", "dry_run": True},
     path_values=A_SHARE_GROUP,
@@ -233,6 +234,7 @@ async def post_reset(received: GroupRequest, body: GroupOffsetReset) -> ListRepl
     "deleteKraftShareGroup",
     needs=(on_group(Operation.DELETE),),
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=deletion_consequences,
     via=partial(at_coordinator, not_found=share_group_not_found),
     path_values=A_SHARE_GROUP,
     errors=IF_IN_USE,

@@ -4,6 +4,7 @@ Any node forwards the request to the leader. Repeating a trim up to an offset do
 only moves forward. So a node turns "all records" into an offset before it forwards the request (P4).
 """
 
+from collections.abc import AsyncIterator
 from typing import Annotated, Final
 
 import msgspec
@@ -18,6 +19,11 @@ from api.http.protocol.errors import ApiError, Outcome
 from api.http.protocol.node_headers import TOPIC_ID
 from api.http.protocol.replies import Reply, json_reply
 from api.http.reads.isolation import READ_UNCOMMITTED, forwarded_isolation
+from api.http.routing.consequences import (
+    Proposal,
+    ProposedRequest,
+    Trimming,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import PARTITION
@@ -49,12 +55,19 @@ class TrimmedPartition(Answer):
     high_watermark: int
 
 
+async def _consequences(proposed: ProposedRequest) -> AsyncIterator[Proposal]:
+    topic = await proposed.topic()
+    before_offset = (await proposed.body(Trim)).before_offset
+    yield Trimming(topic, proposed.partition(topic), MAX_INT64 if before_offset is None else before_offset)
+
+
 @route(
     "POST",
     PARTITION + "/records:trim",
     "trimKafkaPartition",
     needs=DELETE_TOPIC,
     second_copy=SecondCopy.RESOLVES_AGAIN,
+    consequences=_consequences,
     example={"before_offset": 0},
     answer_headers=ABOUT_LEADER,
     errors={

@@ -1,5 +1,6 @@
 """The v3 routes that list, create, describe and delete topics, and that add partitions to a topic."""
 
+from collections.abc import AsyncIterator
 from typing import Annotated
 from uuid import UUID
 
@@ -11,9 +12,19 @@ from api.http.access.quotas import changing_partitions
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.protocol.config_values import ConfigText, config_text
+from api.http.protocol.errors import bad_request
 from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import Query
 from api.http.protocol.replies import Reply, json_reply
+from api.http.routing.consequences import (
+    AddedPartitions,
+    Emptying,
+    Proposal,
+    ProposedRequest,
+    TopicCreation,
+    require_insight,
+    settings_after,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER, TOPIC
@@ -28,7 +39,7 @@ from metadata.bounds import MAX_CONFIGS, MAX_PARTITIONS_PER_TOPIC, MAX_REPLICAS
 from metadata.image import Topic
 from metadata.integers import MAX_INT32
 from metadata.requests import ConfigChange, CreatePartitionsRequest, CreateTopicRequest, DeleteTopicRequest
-from metadata.topic_configs import MIRROR_SOURCE, min_in_sync_replicas
+from metadata.topic_configs import DELETION_PROTECTION, MIRROR_SOURCE, is_protected, min_in_sync_replicas, validate
 from metadata.topic_names import INTERNAL_TOPICS, check_name, has_internal_id
 from wire.identifiers import uuid_to_text
 
@@ -166,12 +177,25 @@ async def get_topic(request: web.Request, context: Context, topic: Topic, query:
     return resource
 
 
+async def _creation_consequences(proposed: ProposedRequest) -> AsyncIterator[Proposal]:
+    body = await proposed.body(NewTopic)
+    require_insight(CREATE_TOPIC[0], body.topic_name)
+    check_name(body.topic_name)
+    if not body.validate_only:
+        yield TopicCreation(body.topic_name, settings_after({}, _configs_of(body), validate))
+
+
+def _configs_of(body: NewTopic) -> tuple[ConfigChange, ...]:
+    return tuple(ConfigChange(name=c.name, value=config_text("value", c.value)) for c in body.configs or ())
+
+
 @route(
     "POST",
     CLUSTER + "/topics",
     "createKafkaTopic",
     needs=CREATE_TOPIC,
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=_creation_consequences,
     example={
         "topic_name": "payments",
         "partitions_count": 3,
@@ -189,13 +213,12 @@ async def create_topic(request: web.Request, context: Context, body: NewTopic) -
     name = body.topic_name
     client_rights().check(ResourceType.TOPIC, [name])
     check_name(name)
-    configs = tuple(ConfigChange(name=c.name, value=config_text("value", c.value)) for c in body.configs or ())
     asked = CreateTopicRequest(
         name=name,
         partitions_count=body.partitions_count,
         replication_factor=body.replication_factor,
         replicas_assignments=_assignments(body.replicas_assignments),
-        configs=configs,
+        configs=_configs_of(body),
         validate_only=body.validate_only,
     )
     count = len(body.replicas_assignments or ()) or body.partitions_count or context.node.config.num_partitions
@@ -228,12 +251,19 @@ def _assignments(
     return ordered_assignments(given, field="replicas_assignments")
 
 
+async def _growth_consequences(proposed: ProposedRequest) -> AsyncIterator[Proposal]:
+    topic = await proposed.topic()
+    if (await proposed.body(GrownTopic)).partitions_count > len(topic.partitions):
+        yield AddedPartitions(topic)
+
+
 @route(
     "PATCH",
     TOPIC,
     "updatePartitionCountKafkaTopic",
     needs=ALTER_TOPIC,
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=_growth_consequences,
     example={"partitions_count": 6},
 )
 async def grow_topic(request: web.Request, context: Context, topic: Topic, body: GrownTopic) -> TopicData:
@@ -247,7 +277,22 @@ async def grow_topic(request: web.Request, context: Context, topic: Topic, body:
     return _topic_body(Links(request), grown)
 
 
-@route("DELETE", TOPIC, "deleteKafkaTopic", needs=DELETE_TOPIC, second_copy=SecondCopy.FINDS_IT_DONE)
+async def _deletion_consequences(proposed: ProposedRequest) -> AsyncIterator[Proposal]:
+    topic = await proposed.topic()
+    check_topic_id(topic, proposed.query_as(TopicDeletionQuery).topic_id)
+    if is_protected(topic.configs):
+        raise bad_request(f"topic {topic.name} is protected from deletion: first set {DELETION_PROTECTION}=false")
+    yield Emptying(topic, deletes_topic=True)
+
+
+@route(
+    "DELETE",
+    TOPIC,
+    "deleteKafkaTopic",
+    needs=DELETE_TOPIC,
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=_deletion_consequences,
+)
 async def delete_topic(context: Context, topic: Topic, query: TopicDeletionQuery) -> None:
     """Delete a topic with its records."""
     check_topic_id(topic, query.topic_id)

@@ -12,13 +12,16 @@ from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer, Listing
 from api.http.protocol.errors import RETRIABLE, ApiError
+from api.http.routing.consequences import (
+    always,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.overload import limit_fan_out
 from api.http.routing.path_templates import CLUSTER, PARTITION
 from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
-from api.http.transactions.transactional_ids import transaction_errors
+from api.http.transactions.transactional_ids import ABORTED_RECORDS, transaction_errors
 from broker.access.changes import audited
 from broker.health.trouble_reasons import hanging_advice
 from broker.transactions.hanging import Hanging
@@ -93,6 +96,7 @@ async def list_hanging(request: web.Request, context: Context) -> HangingTransac
     "abortKraftHangingTransaction",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.FINDS_IT_DONE,
+    consequences=always(ABORTED_RECORDS),
     example={"producer_id": 7},
     errors={409: "A coordinator has the transaction, or its producer still writes."},
 )

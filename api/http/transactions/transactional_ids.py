@@ -13,6 +13,11 @@ from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer, Listing, Resource
 from api.http.protocol.errors import EXISTS, NOT_FOUND, RETRIABLE, ApiError, Outcome
 from api.http.protocol.query import AnyText, Query
+from api.http.routing.consequences import (
+    always,
+    clients_stop,
+    loss_now,
+)
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.overload import limit_fan_out
@@ -145,12 +150,19 @@ async def get_transaction(request: web.Request) -> TransactionData:
     return _with_partitions(request, await _find(request))
 
 
+ABORTED_RECORDS: Final = loss_now("Readers of committed records will skip the records of the transaction.")
+_FENCED_PRODUCER: Final = clients_stop(
+    "If its producer still runs, it is fenced: it gets a fatal error, and must be restarted."
+)
+
+
 @route(
     "POST",
     TRANSACTION + "/abort",
     "abortKraftTransaction",
     needs=(Need(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, or_on_cluster=Operation.ALTER),),
     second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    consequences=always(ABORTED_RECORDS, _FENCED_PRODUCER),
     errors={409: "The transaction is committed or not the one that was meant, or none has begun."},
 )
 async def abort_transaction(request: web.Request, context: Context, query: AbortQuery) -> TransactionData:

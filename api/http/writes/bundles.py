@@ -23,6 +23,9 @@ from api.http.protocol.json_guard import explain
 from api.http.protocol.list_limits import RECORDS_AND_HEADERS_MAX, too_many_records_error
 from api.http.protocol.media import MSGPACK, content_type, media_type_error
 from api.http.protocol.query import Query
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import TOPIC
@@ -109,6 +112,7 @@ _UNFINISHED: Final = BundleResult("unknown")
     "produceKraftBundle",
     needs=WRITE_TOPIC,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     wrapper=produce_route,
     body={MSGPACK: Bundle},
     example={"timeout": 5000},

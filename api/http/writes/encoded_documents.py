@@ -6,6 +6,9 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.http.access.needs import WRITE_TOPIC
 from api.http.protocol.answers import Answer
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import TOPIC
@@ -43,6 +46,7 @@ class EncodeResponse(Answer):
     "encodeKraftRecords",
     needs=WRITE_TOPIC,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     example={"documents": ["eyJpZCI6MX0="]},
     errors={422: "the schema does not exist"},
 )

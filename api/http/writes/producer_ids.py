@@ -11,6 +11,9 @@ from msgspec import Meta, Struct
 from api.http.access.needs import WRITE_ANY_TOPIC
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import bad_request
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -38,6 +41,7 @@ class ProducerData(Answer, tag_field="kind", tag="KraftProducer"):
     "createProducer",
     needs=WRITE_ANY_TOPIC,
     second_copy=SecondCopy.HARMLESS,
+    consequences=NO_CONSEQUENCES,
     body_is_optional=True,
     example={},
 )

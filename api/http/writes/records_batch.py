@@ -20,6 +20,9 @@ from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import BATCH, ApiError, Outcome, SchemaDataError
 from api.http.protocol.fields import date_time
 from api.http.protocol.replies import body_reply
+from api.http.routing.consequences import (
+    NO_CONSEQUENCES,
+)
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import TOPIC
@@ -56,6 +59,7 @@ if TYPE_CHECKING:
     "produceRecordsBatch",
     needs=WRITE_TOPIC,
     second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    consequences=NO_CONSEQUENCES,
     wrapper=produce_route,
     headers=ABOUT_HEADERS,
     body=ProduceBatchRequest,

@@ -1793,6 +1793,15 @@ class Routes:
         )
 
     @route
+    def preview_changes(self, body: api_types.ProposedChanges) -> Call[api_types.ChangePreview]:
+        """Say what other requests would destroy, without making them.
+
+        Each change needs its own permission, or the permission to describe what it changes. It is judged against
+        the cluster as it is now.
+        """
+        return build("POST /v3/clusters/-/changes:preview", body=body, shapes=("consequences invalid",))
+
+    @route
     def preview_cluster_retention(
         self, *, cleanup_policy: str | None = None, retention_ms: str | None = None, retention_bytes: str | None = None
     ) -> Call[api_types.RetentionPreview]:

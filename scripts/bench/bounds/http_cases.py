@@ -35,6 +35,8 @@ VALUES: Final[dict[str, Any]] = {
     "replicas": 1,
     "broker_ids": 1,
     "offset": 0,
+    "method": "DELETE",
+    "path": f"{C}/topics/{WIDE}",
     "limits": {"producer_byte_rate": 1e9},
 }
 

@@ -50,7 +50,8 @@ async def test_a_preview_counts_what_the_next_check_deletes_and_nothing_else(sou
         "The retention.ms of topic t changes from 7 days to 30 ms. Without retention.waits=true, a topic's own "
         "retention.ms goes by timestamps and waits for no queue. Retention will delete about 10 records."
     )
-    assert await preview(source, retention_ms=30) == (10, 0, words)
+    unit = "The records of topic t will be deleted after only 30 ms. A number without a unit means milliseconds."
+    assert await preview(source, retention_ms=30) == (10, 0, f"{words} {unit}")
     assert (await preview(source, retention_ms=2 * DAY_MS))[0] == 5
     assert (await preview(source, retention_ms=DAY_MS))[0] == 8
     assert (await preview(source, retention_bytes=1))[0] == 8, "retention leaves at least the limit"
@@ -129,7 +130,7 @@ async def test_a_deletion_counts_schedules_and_jobs_and_the_log_has_the_queues_p
 async def test_a_preview_of_retention_names_the_jobs_that_go_also_beyond_what_is_due_already(source, kraft):
     await aged_topic(source)
     await kraft(source, "group", "seek", "payers", "--queue", "--to", 6, "-t", "t")
-    assert "payers" not in (await preview(source, retention_ms=2 * DAY_MS))[2]
+    assert "payers will lose" not in (await preview(source, retention_ms=2 * DAY_MS))[2]
     assert "payers will lose 4 unfinished jobs" in (await preview(source, retention_ms=30))[2]
     assert "payers will lose up to 4 unfinished jobs" in (await preview(source, cleanup_policy="compact"))[2]
     await source.http("PUT", "/topics/t/configs/retention.ms", json={"value": str(2 * DAY_MS)})

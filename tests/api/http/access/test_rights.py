@@ -152,7 +152,7 @@ async def world(tmp_path_factory):
         await made.begin()
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("broker.transactions.search.ANSWER_WAIT_S", 60)  # for a busy machine
-            patch.setattr("api.http.previews.job_losses.COUNTING_S", 60)
+            patch.setattr("api.http.previews.usage.COUNTING_S", 60)
             patch.setattr("broker.groups.share.group.ShareGroup.has_http_workers", lambda *_: False)
             yield made
 

@@ -249,7 +249,7 @@ async def test_a_preview_of_retention_counts_no_records_of_a_hidden_topic(api, n
 
 
 async def test_the_previews_of_a_loss_name_no_hidden_queue_and_count_no_hidden_topic(api, node, monkeypatch):
-    monkeypatch.setattr("api.http.previews.job_losses.COUNTING_S", 60)  # for a busy machine
+    monkeypatch.setattr("api.http.previews.usage.COUNTING_S", 60)  # for a busy machine
     queue = await HttpQueue(api).create("job")
     await queue.acquire(timeout=30_000)
     planned = {"topics": [queue.name]}
@@ -267,7 +267,8 @@ async def test_the_previews_of_a_loss_name_no_hidden_queue_and_count_no_hidden_t
     await withhold(node, Operation.DESCRIBE, GROUP, "*")
     assert "will lose" not in await warnings()
     assert await of_deletion() == ""
-    assert (await warnings()).count("Queues that you may not describe") == 2
+    assert (await warnings()).count("A queue that you may not describe is affected.") == 2
+    assert f"ueue {queue.name}" not in await warnings()
     await withhold(node, Operation.DESCRIBE, TOPIC, queue.name)
     assert (await api("POST", f"{C}/trim-preview", json=planned)).status == 403
 

@@ -42,6 +42,8 @@ def body_of(route: Route, names: Names) -> Any:
         consumed = {"topic_name": names.topic, "partition_id": 0, "from": 0, "to": 1}
         offsets = {"consumer_group_id": names.group, "instance_id": names.instance, "partitions": [consumed]}
         return {"atomic": True, "entries": [{"topic_name": names.topic}], "offsets": offsets}
+    if route.name == "previewKraftChanges":
+        return {"changes": [{"method": "POST", "path": f"/subjects/{names.topic}-value"}]}
     names_topics = any(need.named_in is NamedIn.BODY for need in route.needs)
     return _object(inspect.type_info(route.body), names) if names_topics and route.body is not None else None
 

@@ -94,7 +94,9 @@ def test_every_array_has_one_schema_for_its_items(document):
 def test_only_the_data_of_a_record_may_be_anything(document):
     says_something = {"type", "$ref", "anyOf", "const", "enum"}
     anything = {location for location, schema in schemas_in(document) if not says_something & set(schema)}
-    assert {location for location in anything if not location.endswith("/application/x-ndjson")} == RECORD_DATA
+    assert {location for location in anything if not location.endswith("/application/x-ndjson")} == RECORD_DATA | {
+        "ProposedChange.body"
+    }
 
 
 def reached_from(part, document):

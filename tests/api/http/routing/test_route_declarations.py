@@ -16,6 +16,7 @@ from api.http.protocol.query import Query
 from api.http.protocol.replies import Reply
 from api.http.routes import routes
 from api.http.routing import declaration
+from api.http.routing.consequences import NO_CONSEQUENCES
 from api.http.routing.declaration import route
 from api.http.routing.route import ROUTES, SecondCopy, new_router
 from tests.api.http.harness.route_requests import may_match_one_path, name_of
@@ -37,7 +38,15 @@ def declared():
 
 
 def test_a_route_is_made_from_the_docstring_and_the_signature(declared):
-    @route("PUT", "/count", "putCount", needs=LOGIN, second_copy=SecondCopy.HARMLESS, status=202)
+    @route(
+        "PUT",
+        "/count",
+        "putCount",
+        needs=LOGIN,
+        second_copy=SecondCopy.HARMLESS,
+        consequences=NO_CONSEQUENCES,
+        status=202,
+    )
     async def put_count(query: Flags, body: Wanted) -> list[int]:
         """Set the count.
 

@@ -386,7 +386,7 @@ async def test_the_setting_warns_that_it_deletes_nothing_from_a_topic_that_is_on
 
 
 async def test_every_node_counts_the_jobs_that_a_trim_would_delete_or_says_that_it_could_not(nodes, monkeypatch):
-    monkeypatch.setattr("api.http.previews.job_losses.COUNTING_S", 60)
+    monkeypatch.setattr("api.http.previews.usage.COUNTING_S", 60)
     queue = await HttpQueue(nodes).create(*"abcde", share_retry_delays_ms=3_600_000)
     await finish(queue, "accept", "release", "accept")
 
@@ -394,7 +394,8 @@ async def test_every_node_counts_the_jobs_that_a_trim_would_delete_or_says_that_
         trim = {"topic_name": queue.name, "partition_id": partition, "before_offset": before_offset}
         return (await nodes("POST", f"{C}/trim-preview", json={"partitions": [trim]}, node=node)).body
 
-    assert await preview(1) == {"lost_jobs_count": 0, "is_complete": True, "warning": None, "sentences": []}
+    sentences = [f"Topic {queue.name} loses up to 1 record."]
+    assert await preview(1) == {"lost_jobs_count": 0, "is_complete": True, "warning": None, "sentences": sentences}
     assert (await preview(3))["warning"] == f"Queue {queue.name} will lose up to 2 unfinished jobs."
     for node in (1, 2, 3):
         assert (await preview(5, node=node))["warning"] == f"Queue {queue.name} will lose 3 unfinished jobs."
@@ -405,7 +406,7 @@ async def test_every_node_counts_the_jobs_that_a_trim_would_delete_or_says_that_
 
     monkeypatch.setattr(queue.at_leader(), "loaded_progress", no_progress)
     assert "an unknown number of unfinished jobs" in (await preview(5))["warning"]
-    monkeypatch.setattr("api.http.previews.job_losses.COUNTING_S", 0)
+    monkeypatch.setattr("api.http.previews.usage.COUNTING_S", 0)
     uncounted = await preview(5)
     assert not uncounted["is_complete"]
     assert uncounted["warning"].startswith("Could not count")

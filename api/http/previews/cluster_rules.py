@@ -1,0 +1,117 @@
+"""The consequences of removing brokers, and of raising the metadata version."""
+
+from collections.abc import Iterator, Sequence
+
+from api.http.access.rights import client_rights
+from api.http.previews.record_rules import caused_by
+from api.http.previews.usage import may_describe_group, may_describe_topic, read_usage
+from api.http.routing.consequences import BrokerRemoval, Consequence, VersionRise, loss_later, protection_ends
+from broker.health.differing_access import access_differences
+from broker.health.trouble_reasons import name_nodes
+from broker.node import Node
+from broker.steps import keep
+from metadata import features
+from metadata.access.access_state import AccessControl
+from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
+from metadata.access.file_access import (
+    ALLOW_EVERYONE,
+    AUTHORIZER,
+    ISSUER,
+    SUPER_USERS,
+    access_files,
+    acl_settings,
+    allows_everyone,
+    shared_issuers,
+)
+from metadata.broker_settings import CLUSTER_WIDE
+from metadata.file_defaults import FILE_DEFAULTS, assignment, most_cautious
+from metadata.image import Topic
+from metadata.topic_configs import retention_of, retention_waits
+
+
+async def judge_broker_removals(node: Node, proposals: Sequence[BrokerRemoval]) -> list[Consequence]:
+    """Return the settings that only the files of these brokers keep as cautious as they are (S32, S35)."""
+    removed_ids = {proposal.broker_id for proposal in proposals}
+    without = f"Without {name_nodes(sorted(removed_ids))}"
+    found = [
+        *(protection_ends(f"{without}, {text}") for text in _openings(node, removed_ids)),
+        *(loss_later(f"{without}, {text}") for text in _changed_defaults(node, removed_ids)),
+    ]
+    if found and not client_rights().may(Operation.DESCRIBE_CONFIGS, ResourceType.CLUSTER, CLUSTER_NAME):
+        found = [protection_ends(f"{without}, settings that you may not describe become less cautious.")]
+    return caused_by(proposals, found)
+
+
+def _changed_defaults(node: Node, removed_ids: set[int]) -> Iterator[str]:
+    files = node.image.file_defaults
+    staying = [file for node_id, file in files.items() if node_id not in removed_ids]
+    dynamic = node.image.broker_configs.get(CLUSTER_WIDE, {})
+    for name, default in FILE_DEFAULTS.items():
+        if not staying or default.choose is None or default.key in dynamic:
+            continue
+        before = most_cautious(name, files.values())
+        after = most_cautious(name, staying)
+        if before != after:
+            yield (
+                f"{assignment(name, after)} replaces {assignment(name, before)} at once, wherever a topic or group has "
+                "no value of its own."
+            )
+
+
+def _openings(node: Node, removed_ids: set[int]) -> Iterator[str]:
+    """Yield each way in which the other nodes would let other clients in."""
+    files = access_files(node.image.file_defaults)
+    staying = [file for node_id, file in files.items() if node_id not in removed_ids]
+    if not staying or not access_differences(files):
+        return
+    is_stored = node.image.access.control is not None
+    before = [acl_settings(file) for file in files.values()]
+    after = [acl_settings(file) for file in staying]
+    loses_authorizer = any(file.has_authorizer for file in before) and not any(file.has_authorizer for file in after)
+    opens_to_everyone = allows_everyone(after, is_stored=is_stored) and not allows_everyone(before, is_stored=is_stored)
+    if node.authorizer.control is AccessControl.ON:
+        if loses_authorizer and not is_stored:
+            yield (
+                f"no file has {AUTHORIZER}, so every client may do everything at once. "
+                "To keep the ACLs enforced, first run `kraft acl grant NAME admin` and `kraft acl enforce on`."
+            )
+        elif opens_to_everyone:
+            yield f"{ALLOW_EVERYONE}=true comes into force, which opens every resource that has no ACL."
+        if any(file.super_users for file in before) and not any(file.super_users for file in after):
+            yield f"no file has {SUPER_USERS}, so only ACLs can make a user an administrator."
+    if any(shared_issuers(own, files.values()) and not shared_issuers(own, staying) for own in staying):
+        yield f"the nodes that name no single {ISSUER} accept tokens of any issuer."
+
+
+async def judge_version_rises(node: Node, proposals: Sequence[VersionRise]) -> list[Consequence]:
+    old = node.image.cluster_metadata_version
+    new = max(proposal.version for proposal in proposals)
+    if new <= old:
+        return []
+    found = [protection_ends("You can't roll back to the previous release afterwards.")]
+    if old < features.WAITING_RETENTION <= new:
+        found += await _holding_queues(node, new)
+    return caused_by(proposals, found)
+
+
+async def _holding_queues(node: Node, version: int) -> list[Consequence]:
+    """Return the queues without workers for which the default retention begins to wait."""
+
+    def begins_to_wait(topic: Topic) -> bool:
+        values = retention_of(topic.configs, node.topic_defaults)
+        expires = "delete" in values["cleanup.policy"] and values["retention.ms"] != "-1"
+        return expires and retention_waits(topic.configs, version) and may_describe_topic(topic.name)
+
+    topics = await keep(begins_to_wait, node.image.topics.values())
+    usage = await read_usage(node, topics)
+    names = {topic.topic_id: topic.name for topic in topics}
+    sentences = [
+        f"The default retention will wait for queue {name}, which has no workers, so these topics can grow without "
+        f"limit: {', '.join(sorted(names[topic_id] for topic_id in queue.topic_ids))}. If the queue is abandoned, "
+        "delete it."
+        for name, queue in sorted(usage.queues.items())
+        if queue.topic_ids and not queue.has_workers and may_describe_group(name)
+    ]
+    if topics and not usage.is_complete:
+        sentences.append("Could not list the queues that would begin to hold records: a coordinator does not respond.")
+    return [protection_ends(sentence, is_destructive=False) for sentence in sentences]

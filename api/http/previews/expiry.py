@@ -1,0 +1,118 @@
+"""Counts the records that another retention or cleanup policy deletes today, besides those that expire anyway."""
+
+from collections.abc import Hashable, Mapping, Sequence
+from typing import Final, NamedTuple, TypeVar
+
+from api.http.previews.lost_work import NewStart, Shortening
+from api.http.previews.usage import count_logs, may_describe_topic
+from api.http.routing.consequences import Consequence, loss_now
+from broker.node import Node
+from broker.record_counts import CountedLog, Limits, RecordCounts
+from broker.steps import Pace
+from logstore.log_config import LogConfig, Retention
+from metadata.image import Topic
+from metadata.retention_changes import RETENTION_KEYS, begins_compaction, counted
+from metadata.topic_configs import RETENTION_WAITS
+
+KEEP_NOTHING: Final = Limits(age_ms=0, size_bytes=-1)
+
+Key = TypeVar("Key", bound=Hashable)
+_Counts = Mapping[CountedLog, RecordCounts]
+
+
+class RetentionChange(NamedTuple):
+    """A topic with its values in force before and after a change."""
+
+    topic: Topic
+    old: Mapping[str, str]
+    new: Mapping[str, str]
+
+
+class Expiry(NamedTuple):
+    expiring_count: int
+    compacted_count: int
+    """How many other records become subject to compaction."""
+    uncounted_count: int
+    """How many partitions may lose records but were not counted."""
+    shortening: Shortening
+
+
+async def count_expiry(node: Node, changes: Mapping[Key, RetentionChange]) -> dict[Key, Expiry]:
+    """Count for all these topics, with two calls to each leader."""
+    pace = Pace()
+    retentions: dict[Key, Retention] = {}
+    logs: dict[Key, list[CountedLog]] = {}
+    for key, (topic, _, new) in changes.items():
+        values = {name: new[name] for name in (*RETENTION_KEYS, RETENTION_WAITS)}
+        retention = retentions[key] = LogConfig.from_topic_configs(values).total_retention
+        limits = Limits(retention.age_ms, retention.size_bytes)
+        logs[key] = [CountedLog(topic.topic_id, index, limits) for index in range(len(topic.partitions))]
+        await pace.pause_if_due()
+    waiting_ids = frozenset(changes[key].topic.topic_id for key, retention in retentions.items() if retention.waits)
+    found = await count_logs(node, [log for of_topic in logs.values() for log in of_topic], waiting_ids)
+    # A count leaves out the records that the present retention is about to delete, so it can't be added to a log's
+    # start. A second count says how many records the present retention keeps, and so where the first count begins.
+    expiring = [log._replace(retention=KEEP_NOTHING) for log, counts in found.items() if counts.expiring_count]
+    kept_now = await count_logs(node, expiring)
+    expiries = ((key, _expiry(changes[key], retentions[key], logs[key], found, kept_now)) for key in changes)
+    return dict(await pace.collect(expiries))
+
+
+def _expiry(
+    change: RetentionChange, retention: Retention, logs: Sequence[CountedLog], found: _Counts, kept_now: _Counts
+) -> Expiry:
+    becomes_compacted = begins_compaction(change.old, change.new)
+    expiring_count = 0
+    compacted_count = 0
+    uncounted_count = 0
+    starts = {}
+    for log in logs:
+        if (counts := found.get(log)) is None:
+            uncounted_count += 1
+            starts[log.partition] = NewStart(keeps_some=True)
+            continue
+        expiring_count += counts.expiring_count
+        remaining_count = max(0, counts.end_offset - counts.start_offset - counts.expiring_count)
+        kept = kept_now.get(log._replace(retention=KEEP_NOTHING))
+        if becomes_compacted and remaining_count:
+            compacted_count += remaining_count
+            starts[log.partition] = NewStart(keeps_some=True)
+        elif counts.expiring_count and kept is None:
+            starts[log.partition] = NewStart(keeps_some=True)
+        elif kept is not None:
+            present_start = kept.end_offset - kept.expiring_count
+            starts[log.partition] = NewStart(present_start + counts.expiring_count)
+    spares_queues = retention.waits and retention.size_bytes < 0 and not becomes_compacted
+    shortening = Shortening(change.topic, {} if spares_queues else starts)
+    if not may_describe_topic(change.topic.name):
+        return Expiry(0, 0, len(logs), shortening)
+    return Expiry(expiring_count, compacted_count, uncounted_count, shortening)
+
+
+def expiry_consequence(expiries: Sequence[Expiry]) -> Consequence | None:
+    """Return what all these topics lose today, or None if that is nothing."""
+    expiring_count = sum(expiry.expiring_count for expiry in expiries)
+    compacted_count = sum(expiry.compacted_count for expiry in expiries)
+    uncounted_count = sum(expiry.uncounted_count for expiry in expiries)
+    sentences = []
+    if expiring_count:
+        sentences.append(f"Retention will delete about {counted(expiring_count, 'record')}.")
+    if compacted_count:
+        records = counted(compacted_count, "record")
+        sentences.append(f"Of about {records}, compaction will keep only the last of each key.")
+    if uncounted_count:
+        sentences.append(
+            f"Could not count the records of {counted(uncounted_count, 'partition')}, because you may not describe the "
+            "topic, or the leader does not respond."
+        )
+    if not sentences:
+        return None
+    found = {
+        "expiring_records": expiring_count,
+        "compacted_records": compacted_count,
+        "uncounted_partitions": uncounted_count,
+    }
+    records_count = None if uncounted_count else expiring_count + compacted_count
+    return loss_now(
+        " ".join(sentences), records=records_count, **{name: count for name, count in found.items() if count}
+    )

@@ -1,0 +1,140 @@
+"""Asks the coordinators who uses some topics, and the leaders how many records there are.
+
+The nodes ask each other as nodes, so the results include what the client may not describe. Each rule must check that
+before it names or counts anything.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import Final
+from uuid import UUID
+
+from api.http.access.rights import client_rights
+from broker.errors import OutcomeUnknownError
+from broker.groups.host import OFFSETS_TOPIC
+from broker.node import Node
+from broker.record_counts import CountedLog, RecordCounts
+from broker.retry_budget import RetryBudget
+from broker.shares.readers import ListReaders, Readers, ReadingGroup, ReadingQueue
+from broker.steps import Pace, collect, gather
+from metadata import features
+from metadata.access.acls import Operation, ResourceType
+from metadata.image import Topic
+from wire.errors import RefusedError
+
+COUNTING_S: Final = 3.0
+"""How long the judge waits for other nodes. What they have not told by then is reported as unknown."""
+NAMED_MAX: Final = 10
+
+
+def may_describe_group(group_id: str) -> bool:
+    return client_rights().may(Operation.DESCRIBE, ResourceType.GROUP, group_id)
+
+
+def may_describe_topic(name: str) -> bool:
+    return client_rights().may(Operation.DESCRIBE, ResourceType.TOPIC, name)
+
+
+def names_text(names: Sequence[str]) -> str:
+    return ", ".join(names[:NAMED_MAX]) + " and more" * (len(names) > NAMED_MAX)
+
+
+class Usage:
+    """The queues and consumer groups that the coordinators have reported."""
+
+    def __init__(self, node: Node) -> None:
+        self.is_complete = False
+        """Whether all coordinators have responded."""
+        self.queues: dict[str, ReadingQueue] = {}
+        self.groups: dict[str, ReadingGroup] = {}
+        self._node = node
+        self._answered_ids: set[int] = set()
+        self._job_queues = defaultdict[UUID, list[ReadingQueue]](list)
+        self._letter_queues = defaultdict[str, list[ReadingQueue]](list)
+
+    def job_queues(self, topic: Topic) -> list[ReadingQueue]:
+        return self._job_queues.get(topic.topic_id, [])
+
+    def letter_queues(self, topic: Topic) -> list[ReadingQueue]:
+        """Return the queues whose dead letters go to the topic."""
+        return self._letter_queues.get(topic.name, [])
+
+    def knows(self, group_id: str) -> bool:
+        """Whether the group's coordinator has responded, so that a group that is not reported does not exist."""
+        if self.is_complete or group_id in self.queues or group_id in self.groups:
+            return True
+        with suppress(RefusedError):
+            return self._node.groups.coordinator_of(group_id).broker_id in self._answered_ids
+        return False
+
+    async def read(self, call: ListReaders) -> None:
+        """Ask all coordinators, again and again while some are missing, for at most `COUNTING_S`."""
+        responses: dict[int, Readers] = {}
+        budget = RetryBudget(self._node, COUNTING_S)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(COUNTING_S):
+                while not await self._ask_all(call, responses) and not budget.is_spent:
+                    await budget.pause()
+        pace = Pace()
+        self._answered_ids = set(responses)
+        for response in responses.values():
+            self.groups.update((group.group_id, group) for group in response.groups)
+            self.queues.update((queue.group_id, queue) for queue in response.queues)
+        for _, queue in sorted(self.queues.items()):
+            self._letter_queues[queue.letter_topic].append(queue)
+            for topic_id in queue.topic_ids:
+                self._job_queues[topic_id].append(queue)
+            await pace.pause_if_due()
+
+    async def _ask_all(self, call: ListReaders, responses: dict[int, Readers]) -> bool:
+        node = self._node
+        image = node.image
+        if (topic := image.topic(OFFSETS_TOPIC)) is None:
+            self.is_complete = node.is_image_current()  # else the cluster may have got its first queue since
+            return self.is_complete
+
+        async def ask(broker_id: int) -> None:
+            with suppress(RefusedError, OutcomeUnknownError):
+                responses[broker_id] = await node.calls.call(broker_id, call)
+
+        indexes = range(len(topic.partitions))
+        leaders = filter(None, (image.leader_of(topic, index) for index in indexes))
+        able_ids = {leader.broker_id for leader in leaders if leader.metadata_version_max >= features.LISTED_READERS}
+        await gather(map(ask, sorted(able_ids)))
+        answered = {index for response in responses.values() for index in response.coordinated}
+        self.is_complete = answered.issuperset(indexes)
+        return self.is_complete
+
+
+async def read_usage(node: Node, topics: Iterable[Topic] = (), group_ids: Iterable[str] = ()) -> Usage:
+    """Return these groups, and those that use these topics. Nobody is asked if there are neither."""
+    usage = Usage(node)
+    call = ListReaders(frozenset(topic.topic_id for topic in topics), frozenset(group_ids))
+    if call.topic_ids or call.group_ids:
+        await usage.read(call)
+    return usage
+
+
+Bounds = dict[tuple[UUID, int], RecordCounts]
+"""The first and the end offset by topic and partition. A partition is missing if its leader does not respond."""
+
+
+async def count_logs(
+    node: Node, logs: Sequence[CountedLog], waiting_ids: frozenset[UUID] = frozenset()
+) -> dict[CountedLog, RecordCounts]:
+    """Count as `RecordCounter.count` does. If a leader hangs, nothing is known after `COUNTING_S`."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(COUNTING_S):
+            return await node.coordinators.record_counter.count(logs, waiting_ids)
+    return {}
+
+
+async def read_bounds(node: Node, partitions: Iterable[tuple[UUID, int]]) -> Bounds:
+    found = await count_logs(node, await collect(CountedLog(*partition) for partition in partitions))
+    return dict(await collect(((log.topic_id, log.partition), counts) for log, counts in found.items()))
+
+
+def partitions_of(topics: Iterable[Topic]) -> Iterable[tuple[UUID, int]]:
+    return ((topic.topic_id, index) for topic in topics for index in range(len(topic.partitions)))

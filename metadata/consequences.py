@@ -1,0 +1,284 @@
+"""The effects that a change of a setting can have. Each setting names its own in the table that defines it (pure).
+
+An effect is a condition on the values before and after the change, and a sentence. The judge in `api/http/previews/`
+adds what only a running cluster knows: which queues use a topic, and how many records and jobs there are today.
+"""
+
+import math
+from collections.abc import Callable, Mapping
+from enum import Enum, StrEnum, auto
+from typing import Final, NamedTuple
+
+from metadata.retention_changes import begins_compaction, keeps_less, limit_of
+
+SHORT_RETENTION_MS: Final = 60_000
+IS_NAMED_FOR_LETTERS: Final = "is named for dead letters"
+"""Stands among a topic's values, and is `true` if a group's own setting names the topic as its dead-letter queue."""
+VOTERS_COUNT: Final = "voters count"
+"""Stands among the brokers' values, and is the present number of voters."""
+_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
+
+
+class ConsequenceKind(StrEnum):
+    LOSS_NOW = "loss_now"
+    LOSS_LATER = "loss_later"
+    PROTECTION_ENDS = "protection_ends"
+    CLIENTS_STOP = "clients_stop"
+
+
+class Needs(Enum):
+    """What the judge must find out before it can report an effect."""
+
+    NOTHING = auto()
+    QUEUES = auto()
+    """The effect applies only if a queue uses the topic. The sentence names their jobs and dead letters as `{work}`."""
+    LETTER_QUEUES = auto()
+    """As `QUEUES`, but only for the queues whose dead letters go to the topic."""
+    EXPIRING_RECORDS = auto()
+    """The judge counts the records and jobs that the new retention deletes today."""
+    FINISHED_JOBS = auto()
+    """The judge counts the records before the first unfinished job of the queue that the setting names."""
+    REMOTE_JOBS = auto()
+    """The judge adds the jobs that may be only in remote storage."""
+    WAITING_LETTERS = auto()
+    """The effect applies only if dead letters of the group wait. The sentence has their number as `{letters}`."""
+    LETTER_TOPIC = auto()
+    """The effect applies only if the topic that the setting names has a limit that waits for no queue."""
+
+
+class SettingChange(NamedTuple):
+    """A setting whose value in force changes, with the values in force of all settings of its topic, group or node."""
+
+    name: str
+    old: Mapping[str, str]
+    new: Mapping[str, str]
+
+
+class Effect(NamedTuple):
+    kind: ConsequenceKind
+    applies: Callable[[SettingChange], bool]
+    sentence: str
+    """A template with `{subject}`, such as "topic orders", and the setting's `{name}`, `{old}` and `{new}`."""
+    needs: Needs = Needs.NOTHING
+    is_destructive: bool = True
+    at_creation: bool = False
+    """Whether a new topic with this value has the effect too."""
+
+
+Effects = tuple[Effect, ...]
+NO_EFFECTS: Final[Effects] = ()
+"""Declares that no change of a setting loses data, ends a protection or stops clients."""
+
+
+def _falls(change: SettingChange) -> bool:
+    return int(change.new[change.name]) < int(change.old[change.name])
+
+
+def _rises(change: SettingChange) -> bool:
+    return int(change.new[change.name]) > int(change.old[change.name])
+
+
+def _becomes(value: str) -> Callable[[SettingChange], bool]:
+    return lambda change: change.new[change.name] == value
+
+
+def _is_set(change: SettingChange) -> bool:
+    return change.new[change.name] != ""
+
+
+def _protection(applies: Callable[[SettingChange], bool], sentence: str, *, is_destructive: bool = True) -> Effects:
+    return (Effect(ConsequenceKind.PROTECTION_ENDS, applies, sentence, is_destructive=is_destructive),)
+
+
+def _refusal(applies: Callable[[SettingChange], bool], sentence: str, needs: Needs = Needs.NOTHING) -> Effects:
+    return (Effect(ConsequenceKind.CLIENTS_STOP, applies, sentence, needs, is_destructive=False),)
+
+
+def _later_loss(applies: Callable[[SettingChange], bool], sentence: str, needs: Needs = Needs.NOTHING) -> Effects:
+    return (Effect(ConsequenceKind.LOSS_LATER, applies, sentence, needs),)
+
+
+# -- topics
+
+
+def _hard_age_ms(values: Mapping[str, str]) -> float:
+    return math.inf if values["retention.waits"] == "true" else limit_of(values, "retention.ms")
+
+
+def _is_compacted(values: Mapping[str, str]) -> bool:
+    return "compact" in values["cleanup.policy"]
+
+
+def ignores_queues(values: Mapping[str, str]) -> bool:
+    """Whether a topic with these values in force deletes records that a queue still needs."""
+    has_limit = min(_hard_age_ms(values), limit_of(values, "retention.bytes")) < math.inf
+    return has_limit or _is_compacted(values) or values["retention.queue"] != ""
+
+
+def _becomes_very_short(change: SettingChange) -> bool:
+    age_ms = limit_of(change.new, "retention.ms")
+    return age_ms < SHORT_RETENTION_MS and age_ms != limit_of(change.old, "retention.ms")
+
+
+def _compacts_letters(values: Mapping[str, str]) -> bool:
+    takes_letters = "true" in (values["errors.deadletterqueue.group.enable"], values[IS_NAMED_FOR_LETTERS])
+    return takes_letters and _is_compacted(values)
+
+
+_COMPACTED_LETTERS: Final = Effect(
+    ConsequenceKind.LOSS_LATER,
+    lambda change: _compacts_letters(change.new) and not _compacts_letters(change.old),
+    "In {subject}, dead letters with the same key will replace each other, and those without a key can't be written: "
+    "{keep_letters}.",
+    at_creation=True,
+)
+RETENTION: Final[Effects] = (
+    Effect(
+        ConsequenceKind.LOSS_LATER,
+        lambda change: keeps_less(change.old, change.new),
+        "No record is deleted now, but {subject} will keep less than before.",
+        Needs.EXPIRING_RECORDS,
+    ),
+    Effect(
+        ConsequenceKind.LOSS_LATER,
+        _becomes_very_short,
+        "The records of {subject} will be deleted after only {retention}. A number without a unit means milliseconds.",
+        at_creation=True,
+    ),
+    *_later_loss(
+        lambda change: _hard_age_ms(change.new) < _hard_age_ms(change.old),
+        "A topic's own retention.ms waits for no queue, so {subject} can lose {work}. To keep them, also set "
+        "retention.waits=true.",
+        Needs.QUEUES,
+    ),
+    *_later_loss(
+        lambda change: limit_of(change.new, "retention.bytes") < limit_of(change.old, "retention.bytes"),
+        "The size limit retention.bytes waits for no queue, so {subject} can lose {work}.",
+        Needs.QUEUES,
+    ),
+    *_later_loss(
+        lambda change: begins_compaction(change.old, change.new),
+        "Compaction waits for no queue, so {subject} can lose {work} when a later record has the same key.",
+        Needs.QUEUES,
+    ),
+    _COMPACTED_LETTERS,
+)
+"""The effects of the four settings that decide together how long a topic keeps its records."""
+FINISHED_JOBS: Final[Effects] = (
+    Effect(
+        ConsequenceKind.LOSS_LATER,
+        _is_set,
+        "With retention.queue, {subject} deletes all records before the first unfinished job of queue {new}.",
+        Needs.FINISHED_JOBS,
+    ),
+)
+KEPT_JOBS: Final = _later_loss(
+    _becomes("false"), "While no queue reads {subject}, the default retention will delete its jobs unrun."
+)
+TAKEN_LETTERS: Final[Effects] = (
+    _COMPACTED_LETTERS,
+    *_refusal(_becomes("false"), "Brokers can no longer write {work} to {subject}.", Needs.LETTER_QUEUES),
+)
+TOMBSTONES: Final = _later_loss(
+    lambda change: _falls(change) and _is_compacted(change.new),
+    "In {subject}, compaction deletes tombstones after {new} instead of {old}, so a slow consumer can miss a deletion.",
+)
+REPLACED_RECORDS: Final = _later_loss(
+    lambda change: _falls(change) and _is_compacted(change.new),
+    "In {subject}, compaction deletes replaced records after {new} instead of {old}.",
+)
+VALIDATION: Final = (
+    *_protection(_becomes("false"), "Without {name}, records that do not fit a schema can be written to {subject}."),
+    *_refusal(_becomes("true"), "With {name}, producers whose records fit no schema can't write to {subject}."),
+)
+DELETION: Final = _protection(_becomes("false"), "Without deletion.protection, {subject} can be deleted.")
+FLUSHING: Final = _protection(
+    lambda change: _rises(change) and int(change.new["flush.messages"]) > 1,
+    "With a higher {name}, a power failure can lose more acknowledged records of {subject}.",
+)
+IN_SYNC_REPLICAS: Final = _protection(
+    _falls,
+    "The min.insync.replicas of {subject} falls from {old} to {new}, so fewer failures can lose acknowledged records.",
+)
+UNCLEAN_ELECTIONS: Final = _protection(
+    _becomes("true"), "A replica that lacks acknowledged records of {subject} can become the leader, which loses them."
+)
+RECORD_LIMIT: Final = _refusal(_falls, "Producers can no longer write records to {subject} that exceed {name}={new}.")
+MIRROR: Final = _protection(
+    _becomes(""),
+    "Without mirror.source, {subject} is writable, applies its retention, and never follows its source again.",
+)
+UPLOADS: Final = _protection(_becomes("true"), "The new records of {subject} will have no copy in remote storage.")
+REMOTE_DELETION: Final = _protection(
+    _becomes("true"), "A change of remote.storage.enable can then delete the records of {subject} in remote storage."
+)
+REMOTE_RECORDS: Final[Effects] = (
+    Effect(
+        ConsequenceKind.LOSS_NOW,
+        _becomes("false"),
+        "The records of {subject} in remote storage are deleted, also those that no disk has.",
+        Needs.REMOTE_JOBS,
+    ),
+)
+
+# -- groups
+
+LETTER_TOPIC: Final[Effects] = (
+    *_later_loss(_becomes(""), "Without a dead-letter queue, {subject} drops its failed jobs."),
+    Effect(
+        ConsequenceKind.LOSS_NOW,
+        lambda change: change.old[change.name] != "",
+        "The {letters} of {subject} in {old} can no longer be listed or retried, and retention may delete them.",
+        Needs.WAITING_LETTERS,
+    ),
+    *_later_loss(
+        _is_set,
+        "Topic {new} is compacted or has a limit that waits for no queue, so it can lose dead letters of {subject}: "
+        "{keep_letters}.",
+        Needs.LETTER_TOPIC,
+    ),
+)
+LETTER_COPIES: Final = _later_loss(
+    _becomes("false"), "The dead letters of {subject} will lack the key and the value of their jobs."
+)
+DELIVERIES: Final = _later_loss(
+    lambda change: _falls(change) and change.new[_LETTER_TOPIC] == "",
+    "Since {subject} has no dead letters, it drops a job after {new} instead of {old} attempts.",
+)
+QUEUE_START: Final = _later_loss(
+    lambda change: change.new[change.name] != "earliest",
+    "In a topic that is new to {subject}, the jobs from before its start are skipped.",
+)
+KEY_ORDER: Final = _protection(_becomes("none"), "In {subject}, the jobs of a key lose their order.")
+ISOLATION: Final = _protection(
+    _becomes("read_uncommitted"), "The workers of {subject} will also get the jobs of aborted transactions."
+)
+RENEWALS: Final = _refusal(_becomes("false"), "Kafka's share consumers can no longer renew their locks in {subject}.")
+STUCK_CHECK: Final = _protection(
+    _becomes("-1"), "Health no longer reports a stuck consumer of {subject}.", is_destructive=False
+)
+
+# -- brokers
+
+VOTERS: Final = (
+    *_protection(
+        lambda change: 0 < int(change.new[change.name]) < int(change.new[VOTERS_COUNT]),
+        "The number of voters falls to {new}, so the cluster survives fewer failures.",
+    ),
+    *_protection(_becomes("0"), "The cluster no longer replaces a lost voter by itself."),
+)
+REPLICA_REPAIR: Final = _protection(
+    _becomes("off"), "The cluster no longer replaces the replicas of a lost broker by itself."
+)
+QUEUE_PRESETS: Final = _protection(
+    _becomes("false"), "New queues of Kafka clients will skip the jobs that wait, and drop those that fail."
+)
+SCRUB: Final = _protection(_becomes("0"), "Without the scrub, damage on {subject} may be found too late for a repair.")
+DISK_SHARES: Final = _protection(_becomes("0"), "One growing topic can then fill a disk of {subject} for all topics.")
+HANDOVER: Final = _protection(
+    _becomes("false"), "A slow disk of {subject} will delay all writes that it has a replica for.", is_destructive=False
+)
+PRODUCER_MEMORY: Final = _protection(
+    _falls, "With a lower {name} on {subject}, the retry of a producer that was idle can be stored twice."
+)
+CONNECTIONS: Final = _refusal(_falls, "Clients can no longer open more connections to {subject} than {name}={new}.")
