@@ -24,9 +24,9 @@ from broker.disks.torn_logs import TornLogs
 from broker.errors import OutcomeUnknownError
 from broker.handovers.unfit_handover import UnfitHandover
 from broker.leader_confirmations import LeaderConfirmations
+from broker.producer_snapshots import ProducerSnapshots
 from broker.replication.fetcher import STALE_POLL_S, LeaderFetcher
 from broker.replication.fetchers import Fetchers
-from broker.replication.producer_snapshots import ProducerSnapshots
 from broker.replication.replica import Fetched, Replica
 from kraft.peers.deaths import Deaths
 from logstore.files.checkpoints import RecoveryPoint
