@@ -25,7 +25,10 @@ from scripts.bench.overload.cpu_limits import cpu_limit
 from scripts.bench.overload.flood import Flood, Tally, running
 from scripts.bench.overload.links import HOST, HttpLink, Network, Target
 from scripts.bench.replication import kafka_port
-from tests.faults.harness.disks.preload import DATA, FailingCalls  # type: ignore[import-untyped, unused-ignore]
+from tests.faults.harness.disks.preload import (  # type: ignore[import-untyped, unused-ignore]  # mypy may skip tests/
+    DATA,
+    FailingCalls,
+)
 
 SETTINGS: Final = ("max.connections.per.ip=10000",)
 """All clients have one address here, which those of a real flood do not."""
