@@ -5,20 +5,28 @@ would wait behind the requests of any number of clients.
 """
 
 import asyncio
+from typing import Final
 
 from broker.access.audit import REQUESTER
+from broker.access.changes import with_details
 from broker.node import Node
 from metadata.answers import AdminAnswer
-from metadata.requests import AdminRequest, AlterGroupConfigsRequest
+from metadata.requests import AdminRequest, AlterGroupConfigsRequest, DeleteTopicRequest
 from runtime.background.slots import Claim
 from runtime.background.work_queue import Admission, Flow
 from wire.errors import ErrorCode, RefusedError
+
+POSITIONS_WAIT_S: Final = 2.0
+"""How long a topic's deletion waits for the positions of its groups, which its audit entry has."""
 
 
 async def admin_for_client(
     node: Node, request: AdminRequest, *, timeout_s: float, late_code: ErrorCode, fail_fast: bool = False
 ) -> AdminAnswer:
-    """Call `Node.admin` with a slot. Raise RefusedError(`late_code`) if there is none within half of the timeout."""
+    """Call `Node.admin` with a slot. Raise RefusedError(`late_code`) if there is none within half of the timeout.
+
+    The group coordinators are asked first where a request needs what only they know.
+    """
     flow = Flow(type(request).__name__, "")
     loop = asyncio.get_running_loop()
     if (client := REQUESTER.get()) is not None:
@@ -33,4 +41,10 @@ async def admin_for_client(
         if not fails_soon and await claim.take(timeout_s / 2) is not Admission.BEGIN:
             reason = f"too many changes wait at node {node.broker_id}, nothing was changed: retry soon"
             raise RefusedError(late_code, reason)
-        return await node.admin(request, timeout_s=deadline_s - loop.time(), fail_fast=fail_fast)
+        details = {}
+        if isinstance(request, DeleteTopicRequest):
+            from broker.backups.topic_positions import position_fields  # noqa: PLC0415 - rarely needed
+
+            details = await position_fields(request, node.image, node.calls, min(POSITIONS_WAIT_S, timeout_s / 4))
+        with with_details(details):
+            return await node.admin(request, timeout_s=deadline_s - loop.time(), fail_fast=fail_fast)

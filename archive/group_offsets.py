@@ -42,6 +42,19 @@ class QueueCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False, om
     """False if the group has presets without retry delays, as from a Kafka client."""
 
 
+class QueuePosition(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The part of a `QueueCopy` that the audit entry of a deleted topic has. It has no secret."""
+
+    next_offset: int
+    unfinished: tuple[UnfinishedJobs, ...] = ()
+    dead_count: int = 0
+    waiting_letters: tuple[tuple[int, int, int], ...] = ()
+
+    @property
+    def start_offset(self) -> int:
+        return self.unfinished[0].first_offset if self.unfinished else self.next_offset
+
+
 class GroupOffset(Struct, frozen=True, array_like=True, gc=False):
     topic: str
     partition: int

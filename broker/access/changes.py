@@ -6,6 +6,7 @@ where a password may stand in the wrong field, nor credentials.
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from contextvars import ContextVar
 from itertools import islice
 from typing import Any, Final
 
@@ -54,6 +55,17 @@ LISTED_MAX: Final = 20
 OLD_CHARACTERS_MAX: Final = 16_000
 """About how much of an event its old settings or offsets may take. The field `old_count` has their full number."""
 VALUE_CHARACTERS_MAX: Final = 1000
+_DETAILS: Final = ContextVar[Fields | None]("audit details", default=None)
+
+
+@contextmanager
+def with_details(fields: Fields) -> Iterator[None]:
+    """Add fields that the metadata lacks to the event of the request that the `with` block sends to the controller."""
+    token = _DETAILS.set(fields)
+    try:
+        yield
+    finally:
+        _DETAILS.reset(token)
 
 
 @contextmanager
@@ -95,7 +107,7 @@ def change_of(request: AdminRequest, image: Image) -> Fields | None:
         return None
     if isinstance(request, DeleteTopicRequest) and request.topic_id and (topic := image.topics.get(request.topic_id)):
         request = structs.replace(request, name=topic.name)  # operators search the log for the name
-    return describe(request) | _old_settings(request, image)
+    return describe(request) | _old_settings(request, image) | (_DETAILS.get() or {})
 
 
 def old_fields(entries: Iterable[tuple[str, object]], count: int) -> Fields:

@@ -1,4 +1,4 @@
-"""Finds the groups that a restore can't set now, and the groups that an earlier restore has left for a repeat.
+"""Finds what a restore leaves of groups: their settings, and the offsets that only a repeat can set.
 
 The cluster refuses the offsets of a group that is in use, and the restore makes its topics writable all the same. Such
 a topic has no mark any more, so a repeat recognizes it by its records. It then sets only the offsets that are missing
@@ -10,9 +10,10 @@ import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
+import click
 from msgspec.structs import replace
 
-from archive.checkpoints import Checkpoint, TopicCopy
+from archive.checkpoints import GROUP_SETTINGS, Checkpoint, TopicCopy, group_settings_of, read_checkpoint
 from archive.group_offsets import GroupOffset
 from archive.partition_files import PartitionFiles
 from archive.store import Store
@@ -20,7 +21,7 @@ from broker.transactions.batch_stamps import without_producers
 from cli.backups.archived_records import committed_batches, read_manifest_of, read_pieces
 from cli.backups.checkpoint_texts import names_text
 from cli.backups.cluster_state import read_cluster_state
-from cli.backups.group_requests import fits_into_path, group_text
+from cli.backups.group_requests import config_command, fits_into_path, group_text
 from cli.backups.partition_routes import PartitionRoutes
 from cli.backups.workers import in_threads
 from cli.client.cluster_partitions import list_topics
@@ -164,3 +165,30 @@ def seek_commands(checkpoint: Checkpoint, groups: Mapping[str, object]) -> Itera
         for (topic, offset, is_queue), indexes in partitions.items():
             options = f"-t {topic}:{','.join(indexes)} --to {offset}{' --queue' * is_queue}"
             yield printable(f"kraft group seek {shlex.quote(group_id)} {options}")
+
+
+async def note_left_out_settings(store: Store, restored: Checkpoint, *, is_selection: bool) -> None:
+    """Print a `kraft group config` command for each restored group whose settings were left out, also with --quiet.
+
+    A restore of some topics changes no group setting, because the group may be working on other topics. But a queue
+    without its pause, its rate limit or its dead-letter topic behaves differently, so the restore must say so.
+
+    With `is_selection`, `restored` is only the part of the stored checkpoint that `--topics` has selected.
+    """
+    if not restored.groups:
+        return
+    stored = await read_checkpoint(store, restored.number) if is_selection else restored
+    if GROUP_SETTINGS not in stored.sections and stored.access is None:
+        queues = sorted(
+            name for name, offsets in restored.groups.items() if any(committed.queue for committed in offsets)
+        )
+        if queues:
+            problem = "a backup of some topics has no settings of queues, such as a pause or a rate limit"
+            click.echo(
+                f"kraft: {problem}; check these with kraft group config: {printable(names_text(queues))}", err=True
+            )
+    elif is_selection:
+        settings = group_settings_of(stored)
+        if commands := [config_command(name, settings[name]) for name in sorted(restored.groups) if settings.get(name)]:
+            heading = "kraft: --topics changes no settings of groups and queues. To restore those of the backup, run:"
+            click.echo("\n  ".join([heading, *commands]), err=True)

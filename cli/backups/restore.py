@@ -4,6 +4,7 @@ import dataclasses
 import re
 from collections.abc import Collection
 from functools import partial
+from typing import BinaryIO
 
 import click
 from msgspec.structs import replace
@@ -34,9 +35,9 @@ from cli.backups.checkpoint_texts import (
 )
 from cli.backups.cluster_state import keep_topics, read_cluster_state
 from cli.backups.damaged_topics import earlier_copy_advice
+from cli.backups.deleted_positions import Deletion, read_deletions, with_positions
 from cli.backups.earlier_backups import note_how_backups_go_on
-from cli.backups.left_groups import groups_behind, left_by_earlier_run, running_groups
-from cli.backups.left_settings import note_left_out_settings
+from cli.backups.left_groups import groups_behind, left_by_earlier_run, note_left_out_settings, running_groups
 from cli.backups.restore_outcome import RestoreOutcome
 from cli.backups.schedule_copies import restore_schedules, schedules_to_restore
 from cli.backups.schema_restore import schemas_to_restore, with_only_highest_id, with_schemas_of, without_schemas
@@ -60,11 +61,16 @@ class _Source:
     has_schemas: bool = True
     has_schedules: bool | None = None
     """Whether to restore the pending schedules, or None if the options do not say."""
+    deletions: dict[str, Deletion] | None = None
+    """What --audit-log has."""
 
 
 @command(
     takes={
         "--list": "--topics",
+        "--only-schedules": "--topics --checkpoint",
+        "--audit-log": "--topics --checkpoint --config --replication-factor --allow-expiry --without-schemas "
+        "--with-schedules",
         "--after-rehearsal": "--take-over",
         "--take-over": "--checkpoint --config --replication-factor --allow-expiry "
         "--without-schemas --with-schedules --after-rehearsal",
@@ -129,6 +135,18 @@ class _Source:
     "[default: yes, except with --prefix]",
 )
 @click.option(
+    "--only-schedules",
+    is_flag=True,
+    help="Only add the pending schedules to the topics of the same names, which must exist.",
+)
+@click.option(
+    "--audit-log",
+    type=click.File("rb"),
+    metavar="FILE",
+    help="The nodes' log lines about a topic's deletion. Its groups and queues then resume where they were at the "
+    "deletion, and not at the backup.",
+)
+@click.option(
     *("--list", "lists"),
     is_flag=True,
     help="Only list the checkpoints, with their gaps and changes.",
@@ -152,6 +170,8 @@ def restore(
     is_after_rehearsal: bool,
     without_schemas: bool,
     has_schedules: bool | None,
+    only_schedules: bool,
+    audit_log: BinaryIO | None,
     lists: bool,
     dry_run: bool,
 ) -> None:
@@ -172,7 +192,12 @@ def restore(
       kraft restore /mnt/backups/kraft --list
     """  # noqa: D301 - click's mark for "keep these lines"
     source = _Source(
-        url, choice or CheckpointChoice(), pattern, has_schemas=not without_schemas, has_schedules=has_schedules
+        url,
+        choice or CheckpointChoice(),
+        pattern,
+        has_schemas=not without_schemas,
+        has_schedules=has_schedules,
+        deletions=None if audit_log is None else read_deletions(audit_log),
     )
     choices = TopicChoices(
         prefix=prefix, configs=_configs(settings), replication_factor=replication_factor, allows_expiry=allow_expiry
@@ -181,6 +206,8 @@ def restore(
         run_with_store(_take_back(source))
     elif lists:
         run_with_store(_list(source))
+    elif only_schedules:
+        run_with_store(_add_schedules(source))
     elif dry_run:
         has_target = bool(prefix or settings or replication_factor or allow_expiry or without_schemas)
         run_with_store(_check(source, choices if has_target else None))
@@ -230,10 +257,12 @@ def _name(checkpoint: Checkpoint) -> str:
 
 
 async def _wanted_part(store: Store, checkpoint: Checkpoint, source: _Source, prefix: str) -> Checkpoint:
-    """Return the checkpoint without what the options leave out."""
+    """Return the checkpoint without what the options leave out, and with the positions from the audit log."""
     pages = await schedules_to_restore(store, checkpoint, is_wanted=source.has_schedules, is_renamed=bool(prefix))
     if prefix:
         checkpoint = with_only_highest_id(replace(checkpoint, groups={}, settings={}, access=None))
+    if source.deletions is not None:
+        checkpoint = with_positions(checkpoint, source.deletions)
     checkpoint = with_schedule_pages(checkpoint, pages)
     if not source.has_schemas:
         return without_schemas(checkpoint)
@@ -306,6 +335,20 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
         raise Failure("\nkraft: ".join([failure, *advice]))
     if is_incomplete:
         raise Failure(f"checkpoint {checkpoint.number} is incomplete, and all that it has is restored")
+
+
+async def _add_schedules(source: _Source) -> None:
+    store = open_store(source.url)
+    checkpoint = await _choose(store, source)
+    pages = await schedules_to_restore(store, checkpoint, is_wanted=True, is_renamed=False)
+    client = HttpClient.of_one_cluster(current())
+    if problems := await restore_schedules(client, with_schedule_pages(checkpoint, pages)):
+        raise Failure(lines_text("some schedules were not restored", problems))
+    schedules_count = sum(page.count for page in pages)
+    text = f"Restored {count(schedules_count, 'schedule')} from {_name(checkpoint)}."
+    print_document(current(), checkpoint_facts(checkpoint), [text])
+    if checkpoint.earlier_schedules_reason:
+        raise Failure(f"checkpoint {checkpoint.number} is incomplete, and all schedules that it has are restored")
 
 
 async def _take_back(source: _Source) -> None:

@@ -5,11 +5,10 @@ seal. Kafka's share groups have no waiting letters, because Kafka can't retry th
 """
 
 from bisect import bisect_right
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 
-from archive.checkpoints import Checkpoint
-from archive.group_offsets import QueueCopy
+from archive.group_offsets import GroupOffset, QueueCopy
 from cli.backups.cluster_state import read_cluster_state
 from cli.backups.group_requests import config_command
 from cli.mirroring.groups import SourceGroup
@@ -21,7 +20,7 @@ from metadata.group_configs import DEAD_LETTER_TOPIC, SHARE_PAUSED
 async def stranded_letters(run: MirrorRun, promoted: Collection[str]) -> dict[str, str]:
     """Return the cause and the remedy for each queue whose letters would be stranded. Call it after the last copy."""
     reasons = {}
-    present: Checkpoint | None = None
+    present: Mapping[str, Sequence[GroupOffset]] | None = None
     for group_id, group in sorted(run.groups.groups.items()):
         settings = run.groups.settings.at_source(group_id)
         if not _may_have_letters(group, settings):
@@ -31,8 +30,8 @@ async def stranded_letters(run: MirrorRun, promoted: Collection[str]) -> dict[st
             reason = _unknown_letters(run, settings[DEAD_LETTER_TOPIC])
         elif reason is None:
             if present is None:
-                present = await run.target.call(partial(read_cluster_state, is_whole=False))
-            here = {(copy.topic, copy.partition): copy.queue for copy in present.groups.get(group_id, ())}
+                present = (await run.target.call(partial(read_cluster_state, is_whole=False))).groups
+            here = {(copy.topic, copy.partition): copy.queue for copy in present.get(group_id, ())}
             reason = _state_obstacle(run, group, here)
         if reason is not None:
             reasons[group_id] = reason
