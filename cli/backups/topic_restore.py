@@ -19,7 +19,7 @@ from cli.backups.checkpoint_texts import lines_text, names_text, size_of, time_t
 from cli.backups.partition_restore import PartitionRestore
 from cli.backups.partition_routes import PartitionRoutes
 from cli.backups.workers import CopyProgress, in_threads, run_jobs, run_requests
-from cli.client.cluster_partitions import list_topics
+from cli.client.cluster_partitions import in_service, list_brokers, list_topics
 from cli.client.concurrent_requests import ask_each
 from cli.client.configs import opening_changes
 from cli.client.http_client import HttpClient, RequestFailure
@@ -41,10 +41,7 @@ from wire.identifiers import uuid_to_text
 
 STORE_SETTINGS: Final = ("remote.", "local.retention.", "log.remote.", "log.local.retention.")
 """The prefixes of the settings for tiered storage. The cluster that is restored into may have no store."""
-RECREATED_ADVICE: Final = (
-    ". If a deleted topic is back, a running producer has recreated it (auto.create.topics.enable): stop its clients, "
-    "save its new records with `kraft consume`, delete it again, and repeat this command"
-)
+CREATES_TOPICS: Final = "auto.create.topics.enable"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -78,6 +75,19 @@ def end_of(client: HttpClient, name: str, partition: int) -> int:
         if failure.status == 404:
             return -1
         raise
+
+
+def _recreated_advice(client: HttpClient) -> str:
+    """Return a sentence that names the clients which create missing topics in this cluster, and what to do."""
+    creators = "a task's enqueue does that by itself"
+    with contextlib.suppress(Failure):  # the user may lack the permission to see the brokers' settings
+        broker_ids = [broker["broker_id"] for broker in list_brokers(client) if in_service(broker)]
+        if any(client.api.get_broker_config(at, CREATES_TOPICS)["value"] == "true" for at in broker_ids):
+            creators += f", and so does a Kafka client because of {CREATES_TOPICS}=true"
+    return (
+        f"If a deleted topic is back, a client has recreated it ({creators}): stop its clients, and save its new "
+        'records and schedules before you delete it again, as "A deleted topic" in docs/operate/undo.md shows'
+    )
 
 
 def confirm_compaction(client: HttpClient, copies: Sequence[TopicCopy], choices: TopicChoices) -> None:
@@ -198,7 +208,7 @@ class TopicRestore:
             if self._mark:  # a take-over has neither option
                 advice = f"discard the records here with `kraft topic delete {' '.join(names)}`, and run this again"
             if any(topic.topic_id != uuid_to_text(topic.copy.topic_id) for topic in others) and not self.prefix:
-                advice += RECREATED_ADVICE
+                advice += f". {_recreated_advice(self._client)}"
             raise Failure(f"{existing} already, and nothing was changed: {advice}", ExitCode.CONFLICT)
         for topic in others:
             topic.is_open = True
@@ -335,6 +345,7 @@ class TopicRestore:
             # An earlier copy of this request may have created it. The topic then has the mark of this restore.
             created = client.api.get_topic(topic.name)
             if created.get("mirror_source") != topic.source:
+                failure.message += f". {_recreated_advice(client)}"
                 raise
         topic.topic_id = created["topic_id"]
 

@@ -207,9 +207,18 @@ async def test_a_restore_protects_a_topic_only_when_it_opens_it(source, target, 
     await kraft(source, "topic", "config", "-d", "deletion.protection", "t")
     await kraft(source, "topic", "delete", "t")
     await source.create("t")
-    assert (
-        "a running producer has recreated it" in (await kraft(source, "restore", folder, "--topics", "t", code=4)).err
-    )
+    said = (await kraft(source, "restore", folder, "--topics", "t", code=4)).err
+    assert "a client has recreated it (a task's enqueue does that by itself)" in said
+
+
+@pytest.mark.ci
+async def test_a_restore_blames_automatic_creation_where_that_is_on(kraft, folder, tmp_path):
+    async with running_site(tmp_path / "site", settings=["auto.create.topics.enable=true"]) as site:
+        await site.create("t")
+        await kraft(site, "backup", folder)
+        await site.http("DELETE", "/topics/t")
+        await site.create("t")
+        assert "because of auto.create.topics.enable=true" in (await kraft(site, "restore", folder, code=4)).err
 
 
 async def test_offsets_that_expire_before_unread_records_are_reported_among_throwaway_groups(source, monkeypatch):
