@@ -26,7 +26,10 @@ stand still for that.
 """
 _NAME_CHARACTERS_MAX: Final = 100
 UPGRADE_ADVICE: Final = "upgrade Kraft where the backups are made"
-_STATE_BY_VERSION: Final = {features.CLUSTER_HISTORY: "the cluster's schedules and formation"}
+_STATE_BY_VERSION: Final = {
+    features.CLUSTER_HISTORY: "the cluster's schedules and formation",
+    features.JOB_REFERENCES: "the cancelled jobs of queues",
+}
 """What a metadata version has added to checkpoints, for each version that has added anything."""
 
 

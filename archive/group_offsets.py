@@ -40,6 +40,9 @@ class QueueCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False, om
     letters: SealedLetters | None = None
     has_preset_delays: bool = True
     """False if the group has presets without retry delays, as from a Kafka client."""
+    cancelled_count: int = 0
+    cancels: tuple[tuple[int, str], ...] = ()
+    """The offset of each cancelled job that the state names, with `finished`, `requested` or `rejected`."""
 
 
 class QueuePosition(Struct, frozen=True, kw_only=True, omit_defaults=True):

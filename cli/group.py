@@ -188,6 +188,7 @@ _QUEUE_COLUMNS: Final[Columns[_Queue]] = (
     Column("OLDEST", lambda row: age(row["oldest_age_ms"])),
     Column("LONGEST-RUN", lambda row: age(row["longest_run_ms"])),
     Column("DROPPED", lambda row: row["dropped_count"], spare=1),
+    Column("CANCELLED", lambda row: row["cancelled_count"], spare=1),
     Column("EXPIRED", _expired_text, spare=1),
     Column("DYING", lambda row: row["dying_count"], wide=True),
 )
@@ -297,8 +298,11 @@ def _describe(
         if (offsets and queues) or (member_rows and workers):
             click.echo()
         _print_table(invocation, _WORKER_COLUMNS, workers, is_one_group=len(groups) == 1)
-        has_blocked = any(row.get("blocked_count") for row in queues)
-        columns = [column for column in _QUEUE_COLUMNS if has_blocked or column.heading != "BLOCKED"]
+        is_shown = {
+            "BLOCKED": any(row.get("blocked_count") for row in queues),
+            "CANCELLED": any(row.get("cancelled_count") for row in queues),
+        }
+        columns = [column for column in _QUEUE_COLUMNS if is_shown.get(column.heading, True)]
         _print_table(invocation, columns, queues, is_one_group=len(groups) == 1)
     _name_stuck(invocation, offsets)
     for failure in dict.fromkeys(row["copy_failure"] for row in queues if row["copy_failure"]):

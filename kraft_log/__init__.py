@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from kraft_log.async_client import AsyncBatch, AsyncClient, AsyncConsumer, AsyncRecords
     from kraft_log.client import Batch, Client, Consumer, Records
     from kraft_log.errors import KraftError, OutcomeUnknown, Progress, Refused, Reject, Retry, Unavailable
-    from kraft_log.records import Job, JobCounts, Message, Receipt, Record, Schedule, ScheduledMessage
+    from kraft_log.records import Job, JobCounts, JobStatus, Message, Receipt, Record, Schedule, ScheduledMessage
 
 __version__ = _release.VERSION
 
@@ -39,6 +39,7 @@ __all__ = [
     "Consumer",
     "Job",
     "JobCounts",
+    "JobStatus",
     "KraftError",
     "Message",
     "OutcomeUnknown",
@@ -57,7 +58,8 @@ __all__ = [
 _MODULES = {
     **dict.fromkeys(("AsyncBatch", "AsyncClient", "AsyncConsumer", "AsyncRecords"), "async_client"),
     **dict.fromkeys(("Batch", "Client", "Consumer", "Records"), "client"),
-    **dict.fromkeys(("Job", "JobCounts", "Message", "Receipt", "Record", "Schedule", "ScheduledMessage"), "records"),
+    **dict.fromkeys(("Job", "JobCounts", "JobStatus"), "records"),
+    **dict.fromkeys(("Message", "Receipt", "Record", "Schedule", "ScheduledMessage"), "records"),
 }
 
 if not TYPE_CHECKING:  # a type checker would otherwise accept every misspelt name

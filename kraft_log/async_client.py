@@ -17,6 +17,7 @@ from kraft_log.core.consuming.member import ClientMember, check_max_records, che
 from kraft_log.core.consuming.reader import Item, Pages, Reader
 from kraft_log.core.parts import Parts, topic_names
 from kraft_log.core.producing import scheduler
+from kraft_log.core.queues import job_refs
 from kraft_log.core.queues.declaration import QueueSettings, declare
 from kraft_log.core.queues.worker import WorkOrder, work
 from kraft_log.records import Message, Schedule, ScheduledMessage
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
 
     from kraft_log.core.consuming.reader import OtherPartitions, Start
     from kraft_log.core.queues.worker import Stop
-    from kraft_log.records import Job, JobCounts, Receipt, Record
+    from kraft_log.records import CancelOutcome, Job, JobCounts, JobStatus, Receipt, Record
 
 
 class AsyncClient(BaseClient):
@@ -177,6 +178,14 @@ class AsyncClient(BaseClient):
     def schedules(self, topic: str) -> AsyncIterator[Schedule]:
         """Return an async iterator over a topic's pending schedules, the next one first."""
         return _Items(scheduler.ScheduleReader(self._parts.session, topic))
+
+    async def job_state(self, group: str, ref: str) -> JobStatus:
+        """Return the state of a job in the queue `group`. `ref` is what a task's `enqueue` has returned."""
+        return await job_refs.job_state(self._parts.session, group, ref)
+
+    async def cancel_job(self, group: str, ref: str) -> CancelOutcome:
+        """Cancel a job in the queue `group`, without a dead letter, and say what has happened."""
+        return await job_refs.cancel_job(self._parts.session, group, ref)
 
     @lists_keywords
     def read(

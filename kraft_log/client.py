@@ -17,6 +17,7 @@ from kraft_log.core.consuming.member import ClientMember, check_max_records, che
 from kraft_log.core.consuming.reader import Item, Pages, Reader
 from kraft_log.core.parts import Parts, topic_names
 from kraft_log.core.producing import scheduler
+from kraft_log.core.queues import job_refs
 from kraft_log.core.queues.declaration import QueueSettings, declare
 from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
 from kraft_log.records import Message, Schedule, ScheduledMessage
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 
     from kraft_log.core.consuming.reader import OtherPartitions, Start
     from kraft_log.core.queues.worker import Stop
-    from kraft_log.records import Job, JobCounts, Receipt, Record
+    from kraft_log.records import CancelOutcome, Job, JobCounts, JobStatus, Receipt, Record
 
 
 class Client(BaseClient):
@@ -225,6 +226,30 @@ class Client(BaseClient):
         The client fetches the schedules page by page, as the loop asks for them.
         """
         return _Items(scheduler.ScheduleReader(self._parts.session, topic))
+
+    def job_state(self, group: str, ref: str) -> JobStatus:
+        """Return the state of a job in the queue `group`. `ref` is the reference that a task's `enqueue` has returned.
+
+            ref = send_mail.enqueue("alice@example.com").ref
+            print(kraft.job_state("mails", ref).state)  # waiting
+
+        This needs a worker's permissions. Raises ValueError for a text that is no reference.
+        """
+        return run(job_refs.job_state(self._parts.session, group, ref))
+
+    def cancel_job(self, group: str, ref: str) -> CancelOutcome:
+        """Cancel a job in the queue `group`, without a dead letter, and say what has happened.
+
+            ref = send_mail.enqueue("alice@example.com").ref
+            print(kraft.cancel_job("mails", ref))  # cancelled
+
+        After "cancelled", the job never begins. After "requested", it is running: its worker interrupts it within a
+        third of its lock's time, and it gets no further delivery. Any other result is the state of a job that was left
+        alone. This needs a worker's permissions, and for a scheduled job also the permission to write to its topic.
+
+        Raises Refused if the job's partition has 10,000 cancelled jobs that the queue has not reached.
+        """
+        return run(job_refs.cancel_job(self._parts.session, group, ref))
 
     @lists_keywords
     def read(

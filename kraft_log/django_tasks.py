@@ -5,6 +5,7 @@
 A queue is a topic, a task is a JSON record, and `run_after` makes a schedule. The client never imports this module.
 """
 
+import dataclasses
 import datetime as dt
 import inspect
 import json
@@ -14,8 +15,10 @@ import warnings
 from typing import Any
 
 import msgspec
+from asgiref.sync import sync_to_async
 from django.apps import apps
 from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
 from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, Task, TaskResult, TaskResultStatus, task_backends
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.exceptions import InvalidTask
@@ -28,8 +31,8 @@ from kraft_log.core.queues.adoption import FirstJobs
 from kraft_log.core.queues.finished_jobs import resolve_delete_finished, settings_for
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.core.tasks.task_calls import TaskRecord
-from kraft_log.core.tasks.task_sends import retry_for_space, send_call
-from kraft_log.records import Message
+from kraft_log.core.tasks.task_sends import ref_of, retry_for_space, send_call
+from kraft_log.records import CancelOutcome, JobStatus, Message
 
 _CLIENT_OPTIONS = tuple(inspect.signature(Client).parameters)
 _clients: dict[str, tuple[dict[str, Any], Client]] = {}
@@ -62,6 +65,14 @@ class TaskCall(TaskRecord, kw_only=True):
             errors=[],
             worker_ids=[],
         )
+
+
+@dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
+class EnqueuedResult(TaskResult):
+    """The `TaskResult` that `enqueue` returns."""
+
+    ref: str
+    """The job's reference, a text for `KraftBackend.state` and `KraftBackend.cancel`."""
 
 
 class KraftBackend(BaseTaskBackend):
@@ -110,7 +121,7 @@ class KraftBackend(BaseTaskBackend):
             known = _clients[self.alias] = (self._client_options, Client(**self._client_options))
         return known[1]
 
-    def enqueue(self, task: Task, args: Any, kwargs: dict[str, Any]) -> TaskResult:
+    def enqueue(self, task: Task, args: Any, kwargs: dict[str, Any]) -> EnqueuedResult:
         """Store a call of the task, and return when all in-sync replicas have it.
 
         Raises KraftError, or InvalidTask for a task that no worker could find.
@@ -133,13 +144,40 @@ class KraftBackend(BaseTaskBackend):
         topic = self.topic_prefix + task.queue_name
         client = self.client
         if (at := task.run_after) is None:
-            retry_for_space(client, lambda: send_call(client, topic, Message(value)))
+            ref = retry_for_space(client, lambda: send_call(client, topic, Message(value)))
         else:
             due = at if timezone.is_aware(at) else at.astimezone()
-            retry_for_space(client, lambda: client.schedule(topic, value, id=call.id, at=due))
+            ref = ref_of(retry_for_space(client, lambda: client.schedule(topic, value, id=call.id, at=due)))
         self._enlist(topic)
-        task_enqueued.send(type(self), task_result=result)
-        return result
+        given = {field.name: getattr(result, field.name) for field in dataclasses.fields(result) if field.init}
+        enqueued = EnqueuedResult(**given, ref=ref)
+        task_enqueued.send(type(self), task_result=enqueued)
+        return enqueued
+
+    def state(self, ref: str) -> JobStatus:
+        """Return the state of the job with this reference, as `Client.job_state` does. It needs the option `group`."""
+        return self.client.job_state(self._required_group(), ref)
+
+    def cancel(self, ref: str) -> CancelOutcome:
+        """Cancel the job with this reference, as `Client.cancel_job` does. It needs the option `group`."""
+        return self.client.cancel_job(self._required_group(), ref)
+
+    async def astate(self, ref: str) -> JobStatus:
+        """Do the same as `state`, but wait in a thread."""
+        status: JobStatus = await sync_to_async(self.state, thread_sensitive=False)(ref)
+        return status
+
+    async def acancel(self, ref: str) -> CancelOutcome:
+        """Do the same as `cancel`, but wait in a thread."""
+        outcome: CancelOutcome = await sync_to_async(self.cancel, thread_sensitive=False)(ref)
+        return outcome
+
+    def _required_group(self) -> str:
+        if not self.group:
+            raise ImproperlyConfigured(
+                f'TASKS[{self.alias!r}] needs the option "group", which names the workers\' queue.'
+            )
+        return self.group
 
     def _enlist(self, topic: str) -> None:
         """Add the topic to the workers' queue, or else have it keep its tasks until a worker does that."""

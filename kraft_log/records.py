@@ -167,9 +167,9 @@ class JobStatus(Struct, frozen=True):
     """What the cluster knows about the job that a reference names."""
 
     state: Literal["scheduled", "waiting", "running", "delayed", "dead", "finished", "gone", "unknown"]
-    """A `scheduled` job is not due yet, and a `delayed` job waits for its retry. The record of a `gone` job is deleted.
+    """A `scheduled` job is not due yet, and a `delayed` job waits for its retry.
 
-    `unknown` means that the cluster can't tell, for the reason in `note`.
+    A `gone` job has left no record, as after its retention. For `gone` and `unknown`, `note` says why.
     """
     delivery_count: int | None = None
     """How often an unfinished or dead job has been delivered."""

@@ -4,7 +4,7 @@ The names of the calls and of their fields are part of the protocol
 between brokers. The field `shard` names a coordinator by its partition of the internal topic.
 """
 
-from typing import Final, Protocol
+from typing import Final, Literal, NamedTuple, Protocol
 from uuid import UUID
 
 from msgspec import Struct, field
@@ -67,6 +67,25 @@ class CancelSchedule(BrokerCall[bool], frozen=True):
     topic_id: UUID
     schedule_id: str
     request: bytes
+
+
+class FollowedJob(NamedTuple):
+    state: Literal["pending", "cancelled", "absent"]
+    """`cancelled` is remembered for ten minutes."""
+    due_ms: int
+    """The job's time, which an operator may have changed."""
+
+
+class FollowScheduledJob(BrokerCall[FollowedJob], frozen=True):
+    """Says what has become of the schedule of a job's reference (metadata version 16)."""
+
+    shard: int
+    topic_id: UUID
+    schedule_id: str
+    due_ms: int
+    """The time in the reference, which tells the job from later ones with its id."""
+    cancels: bool
+    """Whether to remove the schedule if it is pending. The answer is then `pending`."""
 
 
 class RestoreSchedules(BrokerCall[int], frozen=True):
@@ -180,6 +199,7 @@ class ListStretches(BrokerCall[Stretches], frozen=True):
 COORDINATOR_CALLS: Final = (
     StoreSchedules,
     CancelSchedule,
+    FollowScheduledJob,
     RestoreSchedules,
     TransferSchedules,
     GetSchedule,

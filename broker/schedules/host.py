@@ -145,6 +145,7 @@ class ScheduleHost(CoordinatorHost["ScheduleShard"]):
         handlers: dict[type, Any] = {
             calls.StoreSchedules: changes.store,
             calls.CancelSchedule: changes.cancel,
+            calls.FollowScheduledJob: changes.follow_job,
             calls.RestoreSchedules: changes.restore,
             calls.TransferSchedules: changes.transfer,
             calls.GetSchedule: views.get,

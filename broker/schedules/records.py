@@ -8,6 +8,8 @@ then MessagePack. The time stands in front so that a new coordinator can order t
 | schedule | the digest of its id | when it is due | a `Schedule` |
 | receipt | the digest of a request | when it expires | the request's answer |
 | receipt of a deduplication id | the digest of a topic and a schedule's id | when it expires | the schedule's time |
+| receipt of a moved job | the digest of a topic, a schedule's id and its former time | when it expires | its time |
+| receipt of a cancelled job | the same, with the time in its reference | when it expires | nothing |
 | intent | the number of a partition | the time of its batch | an `Intent` |
 """
 
@@ -85,6 +87,11 @@ def deduplicated_id(deduplication_id: str) -> str:
 def deduplication_receipt(topic_id: UUID, schedule_id: str) -> bytes:
     """Return the digest of the receipt which says that a topic has lately got a schedule with this deduplicated id."""
     return digest_of("deduplication receipt", topic_id.hex, schedule_id)
+
+
+def move_receipt(topic_id: UUID, schedule_id: str, due_ms: int) -> bytes:
+    """Return the digest of the receipt with the new time of the job that had this time."""
+    return digest_of("moved job", topic_id.hex, schedule_id, str(due_ms))
 
 
 def entry_key(topic_id: UUID, digest: bytes) -> bytes:

@@ -22,6 +22,8 @@ OPEN_WAIT_S: Final = 2.0
 """How long a call waits for the leader to open a queue, which means to get its stored state from the coordinator."""
 PERMIT_MS: Final = 500
 """How long a leader may use a permit of a queue with a rate limit."""
+CANCEL_REQUESTED: Final = -2
+"""The code of an `Unsettled` that only tells the worker of a renewed job to end it (metadata version 16)."""
 
 # ---- to the coordinator
 
@@ -126,6 +128,7 @@ class ShareProgress(Struct, frozen=True, array_like=True, kw_only=True):
     rates: JobRates | None = None
     reached_limit: str | None = None
     """`Queue.describe_limit` if the partition is full, or else empty."""
+    cancelled_count: int = 0
 
 
 class InspectedShare(NamedTuple):
@@ -240,7 +243,7 @@ class Unsettled(NamedTuple):
     """The offsets [first, end) for which a verdict has failed.
 
     `settlement` is the verdict's index in the call. `code` is INVALID_RECORD_STATE if the lock of these offsets has
-    ended.
+    ended. `CANCEL_REQUESTED` is no failure.
     """
 
     settlement: int
@@ -397,6 +400,8 @@ class ReadLetterContents(BrokerCall[tuple[LetterPage, dict[int, LetterContent]]]
 
 
 JobState: TypeAlias = Literal["running", "dying", "waiting", "delayed", "finished", "gone", "unwritten"]
+CANCELLED_AHEAD: Final = "it is cancelled, and gets its dead letter when the queue reaches it"
+"""The note of a dying job that an operator has cancelled before the queue has reached it."""
 
 
 class JobReport(Struct, frozen=True, array_like=True):
@@ -487,3 +492,56 @@ class CheckLetterCopy(BrokerCall[LetterFate], frozen=True, array_like=True):
     claim: LetterClaim
     fields: bytes
     """The record's encoded key, value and headers."""
+
+
+# ---- over the record link: references of jobs (metadata version 16)
+
+
+class RefReport(Struct, frozen=True, array_like=True):
+    """What a leader knows of the job that a reference names. The job is `gone` if another record has its offset."""
+
+    job: JobReport
+    is_cancelled: bool = False
+    """Whether the job was cancelled by its reference. If it is running, that is only requested so far."""
+    may_be_dead: bool = False
+    """Whether the job has ended, and one of the waiting dead letters may be its own."""
+    timestamp_ms: int | None = None
+    """The timestamp of the job's record, or None if the log no longer has it."""
+    refusal: str | None = None
+    """The limit because of which `CancelRef` has left the job alone."""
+
+
+class FindRef(BrokerCall[RefReport], frozen=True, array_like=True):
+    """Ask a leader for the state of the job at `offset`, if its record's value has this digest."""
+
+    group_id: str
+    partition: SharedPartition
+    offset: int
+    digest: str
+
+
+class CancelRef(FindRef, frozen=True, array_like=True):
+    """Ask a leader to cancel that job without a dead letter. The response has its state after that is stored."""
+
+
+class SearchPage(NamedTuple):
+    matches: list[tuple[int, str]]
+    """The offset of each record that was found, and the digest of its value."""
+    next_offset: int
+    end_offset: int
+    may_have_lost: bool = False
+    """Whether the search has begun at the log's start, before which records were deleted."""
+
+
+class SearchRecords(BrokerCall[SearchPage], frozen=True, array_like=True):
+    """Ask a leader for the records with all these headers, in one page of its log from `offset` on."""
+
+    partition: SharedPartition
+    headers: list[tuple[str, bytes]]
+    offset: int
+    end_offset: int | None = None
+    """The `end_offset` of the previous page. The two times count only without it."""
+    since_ms: int = 0
+    """The search begins no earlier than the first record with this or a later timestamp."""
+    until_ms: int | None = None
+    """The search ends at the first record with this or a later timestamp."""

@@ -10,7 +10,7 @@ from typing import Final
 
 from broker.groups.share.group import HTTP_IDLE_MS
 from broker.shares.calls import HttpWorker, WorkerName
-from broker.shares.partition import Lock
+from broker.shares.offset_runs import Lock
 
 WORKERS_MAX: Final = 200
 

@@ -16,7 +16,8 @@ from broker.shares.budget import AcquireBudget
 from broker.shares.job_batch import JobBatch
 from broker.shares.job_log import JobLog
 from broker.shares.key_order import KeyOrder
-from broker.shares.partition import JobCount, Lock, SharePartition, Span
+from broker.shares.offset_runs import Lock
+from broker.shares.partition import JobCount, SharePartition, Span
 from logstore.log_answers import ALL_OFFSETS, DamagedRangeError
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import Buffer

@@ -33,7 +33,8 @@ from broker.shares.dead_letters import (
 from broker.shares.http_workers import HttpWorkers
 from broker.shares.job_finder import JobFinder
 from broker.shares.letter_book import LetterBook
-from broker.shares.partition import EXHAUSTED, NEVER_MS, REJECTED, Span
+from broker.shares.offset_runs import EXHAUSTED, NEVER_MS, REJECTED
+from broker.shares.partition import Span
 from broker.shares.tracebacks import Delivery
 from logstore.log_config import LogConfig
 from runtime.background.backoff import wait_for_event

@@ -1,12 +1,13 @@
 """The pure core of a queue: which records of one partition a share group has given out, to whom, and until when.
 
-The core knows only offsets, and keeps the unfinished offsets as runs of records in the same state. Its driver
-(`queue.py`) says which offsets have records. Time is an argument, in milliseconds of a monotonic clock (S20). Only the
-stored form has wall times.
+The core knows only offsets, and keeps the unfinished ones in runs (`offset_runs.py`). Its driver (`queue.py`) says
+which offsets have records. Time is an argument, in milliseconds of a monotonic clock (S20). Only the stored form has
+wall times.
 
 Invariants:
 - Q1: an accepted or rejected record is never available again, unless an operator retries its dead letter.
-- Q2: a record ends by an accept, or is counted as dead, dropped or expired.
+- Q2: a record ends by an accept, or is counted as dead, dropped, expired or cancelled. A cancelled record is never
+  locked again.
 - Q3: a record has at most one lock, and only the holder of that lock changes the record.
 - Q5: a delayed record is not available before its time, unless an operator ends its delay. There are never more runs
   than unfinished records.
@@ -14,7 +15,6 @@ Invariants:
 - Q9: in an ordered queue, a blocked record becomes available as soon as it is the head of its key's line.
 """
 
-import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from enum import Enum, auto
@@ -22,18 +22,26 @@ from typing import Final, NamedTuple
 
 from msgspec import structs
 
-from broker.groups.share.state import RecordState, ShareState, StoredRange, Verdict
+from broker.groups.share.state import CancelKind, RecordState, ShareState, StoredRange, Verdict
+from broker.shares.cancels import Cancels
 from broker.shares.deliveries import Deliveries, DeliveryTotals, Outcome
 from broker.shares.key_order import KeyOrder
 from broker.shares.limits import Backlog, Limits
+from broker.shares.offset_runs import (
+    ACQUIRED,
+    AVAILABLE,
+    BLOCKED,
+    DELAYED,
+    EXHAUSTED,
+    NEVER_MS,
+    NO_PAST,
+    REJECTED,
+    Lock,
+    OffsetRun,
+    OffsetRuns,
+    Past,
+)
 
-NEVER_MS: Final = math.inf
-AVAILABLE: Final = RecordState.AVAILABLE
-ACQUIRED: Final = RecordState.ACQUIRED
-BLOCKED: Final = RecordState.BLOCKED
-DELAYED: Final = RecordState.DELAYED
-REJECTED: Final = RecordState.REJECTED
-EXHAUSTED: Final = RecordState.EXHAUSTED
 _OUTCOMES: Final = {
     Verdict.ACCEPT: Outcome.ACCEPTED,
     Verdict.RELEASE: Outcome.RELEASED,
@@ -46,33 +54,8 @@ LOST_DELIVERIES_MAX: Final = 10
 
 A limit is needed because the record itself may be the cause, as when a worker has too little memory to receive it.
 """
-
-
-class Lock(NamedTuple):
-    """The lock on the records of one answer. No other lock of the queue ever has the same `epoch` and `number`."""
-
-    epoch: int
-    number: int
-    member_id: str | None
-    """The member of the share group that holds the lock, or None if an HTTP worker holds it."""
-    duration_ms: int
-    renews_first: bool = False
-    """Whether the HTTP worker has promised to begin no job before it has renewed the job's lock."""
-
-
-class Past(NamedTuple):
-    """What this leader knows of a record's earlier deliveries. It is not stored, so the next leader knows nothing."""
-
-    ordinary_count: int = 0
-    """How many deliveries have ended in a failure that the worker has marked as ordinary."""
-    lost_count: int = 0
-    """How many deliveries were not counted, because their lock expired before its promised first renewal."""
-    last_lock: Lock | None = None
-    """The lock under which the record was given up, if it waits for its dead letter."""
-    given_up_ms: float = NEVER_MS
-
-
-NO_PAST: Final = Past()
+DELAYS_ENDED_AT_ONCE: Final = 10_000
+"""How many runs one call of `expire` makes available. After an outage, far more may be due."""
 
 
 class Span(NamedTuple):
@@ -102,47 +85,8 @@ class Form(Enum):
     """Only what has changed since the previous write (`broker/groups/share/updates.py`)."""
 
 
-class OffsetRun:
-    """Unfinished records with consecutive offsets and the same state."""
-
-    __slots__ = ("delivery_count", "due_ms", "end", "first", "is_stored", "lock", "locked_ms", "past", "state")
-
-    def __init__(self, first: int, end: int, delivery_count: int) -> None:
-        self.first = first
-        self.end = end
-        self.delivery_count = delivery_count
-        self.state = AVAILABLE
-        self.lock: Lock | None = None
-        self.locked_ms = NEVER_MS
-        """The time at which the worker got the records, or at which this leader loaded their stored lock."""
-        self.due_ms = NEVER_MS
-        """The time at which the run's lock or delay ends, or NEVER_MS if no such time is set."""
-        self.is_stored = False
-        """Whether the lock is stored, and so survives a change of leader. Only renewed HTTP locks are stored."""
-        self.past = NO_PAST
-
-    def stored(self, now_ms: float, wall_ms: int) -> StoredRange:
-        """Return the stored form. A run whose lock ends with this leader is available, without that delivery."""
-        first = self.first
-        count = self.end - self.first
-        delivery_count = self.delivery_count
-        lock = self.lock
-        if lock is not None and self.is_stored:
-            return StoredRange(first, count, delivery_count, int(ACQUIRED), lock.duration_ms, lock.epoch, lock.number)
-        if self.state is ACQUIRED:
-            return StoredRange(first, count, delivery_count - 1, int(AVAILABLE))
-        if self.state is BLOCKED:
-            return StoredRange(first, count, delivery_count, int(AVAILABLE))
-        wait_ms = max(0, math.ceil(self.due_ms - now_ms)) if self.state is DELAYED else 0
-        due_at_ms = wall_ms + wait_ms if wait_ms else 0
-        return StoredRange(first, count, delivery_count, int(self.state), wait_ms, due_at_ms=due_at_ms)
-
-
-class SharePartition:
-    """The delivery state of one share group in one partition, in the memory of the leader that has opened it.
-
-    Offsets from `next_offset` on were never given out. Each lower offset is either in a run, or finished.
-    """
+class SharePartition(OffsetRuns):
+    """The delivery state of one share group in one partition, in the memory of the leader that has opened it."""
 
     def __init__(
         self, stored: ShareState, limits: Limits, now_ms: float, wall_ms: int = 0, totals: DeliveryTotals | None = None
@@ -152,39 +96,27 @@ class SharePartition:
         Stored locks get their full duration again from `now_ms`, and delays go on. `wall_ms` is the same moment as
         `now_ms`, on the wall clock. The deliveries that end from now on are added to `totals`.
         """
+        super().__init__(stored.next_offset)
         self.limits = limits
         self.epoch = stored.epoch
         self.reset_epoch = stored.reset_epoch
-        self.next_offset = stored.next_offset
+        self.cancels = Cancels(stored)
+        self.cancelled_count = stored.cancelled_count
+        self.has_rejected_ahead = False
+        """Set when the queue has reached a job of `reject_ahead`. The driver resets it, and stores the state."""
         self.dead_count = stored.dead_count
         self.dropped_count = stored.dropped_count
         self.expired_count = stored.expired_count
         self.expired_at_ms = stored.expired_at_ms
         self.expired_count_min = stored.expired_count_min
         self.whole_from_offset = stored.whole_from_offset
-        self.unfinished_count = 0
-        self.counts = [0] * len(RecordState)
-        """The number of unfinished records in each state, indexed by `RecordState`."""
-        self.due_ms = NEVER_MS
-        """The time at which to call `expire`. No lock or delay ends before it, but the first may end later."""
         self.order: KeyOrder | None = None
         """The lines of the keys, if the group has `share.order=key`."""
         self.deliveries = Deliveries(totals or DeliveryTotals(), now_ms)
         self.unconfirmed_locks: set[Lock] = set()
         """The locks whose promised first renewal is not stored yet. The driver removes them when it is."""
         self._stored = stored
-        self._runs: list[OffsetRun] = []
-        self._firsts: list[int] = []
-        """The first offset of each run in `_runs`, in the same rising order, for binary searches."""
-        self._available_from = 0
-        """The offset at which `next_span` begins its search, because no available run begins below it."""
         self._lock_number = 0
-        self._locked: dict[OffsetRun, None] = {}
-        """The runs that have a lock, so that no request has to search for them among thousands of delayed runs."""
-        self._changed: dict[int, OffsetRun | None] = {}
-        """The runs that have changed since `forget_changes`, by their first offset. A removed run is None."""
-        self.finished: list[range] = []
-        """The offsets of the runs that were removed since `forget_changes`."""
         for stored_range in stored.ranges:
             run = self._add(
                 stored_range.first_offset, stored_range.first_offset + stored_range.count, stored_range.delivery_count
@@ -203,11 +135,13 @@ class SharePartition:
                 run.lock = Lock(stored_range.lock_epoch, stored_range.lock_number, None, stored_range.wait_ms)
                 run.is_stored = True
                 run.locked_ms = now_ms
+        self._end_unlocked_requests()
+        self._pass_cancelled()
 
-    @property
-    def start_offset(self) -> int:
-        """The first unfinished offset."""
-        return self._firsts[0] if self._firsts else self.next_offset
+    def begin_at(self, offset: int) -> None:
+        """Let a group that has given out nothing yet begin at a later offset."""
+        self.next_offset = max(self.next_offset, offset)
+        self._pass_cancelled()
 
     # ---- giving records out
 
@@ -221,16 +155,19 @@ class SharePartition:
         Records that are available again come before new offsets. Return None if the limits allow no further job.
         """
         if self.counts[AVAILABLE]:
-            index = bisect_left(self._firsts, self._available_from)
-            while (run := self._runs[index]).state is not AVAILABLE:
-                index += 1
-            self._available_from = run.first
-            if run.delivery_count or self.order is not None:
+            run = self._first_available()
+            if self.limits.frees_delayed:
+                # Delays that end together make far more jobs available than the limit.
+                free = self.limits.unfinished_max - self.counts[ACQUIRED]
+            elif run.delivery_count or self.order is not None:
                 return Span(run.first, run.end, run.delivery_count)
-            # Switching the order off makes all blocked jobs available, which may be far more than the limit.
-            free = self.limits.unfinished_max - self.unfinished_count + self.counts[AVAILABLE]
-            return Span(run.first, min(run.end, run.first + free), 0) if free > 0 else None
-        free = self.free_count() if self.counts[BLOCKED] else self.limits.unfinished_max - self.unfinished_count
+            else:  # so does switching the order off
+                free = self.limits.unfinished_max - self.unfinished_count + self.counts[AVAILABLE]
+            return Span(run.first, min(run.end, run.first + free), run.delivery_count) if free > 0 else None
+        has_waiting = self.counts[BLOCKED] or self.counts[DELAYED]
+        free = self.free_count() if has_waiting else self.limits.unfinished_max - self.unfinished_count
+        if self.cancels.ahead:
+            free = min(free, self.cancels.ahead[0] - self.next_offset)
         return Span(self.next_offset, self.next_offset + free, 0) if free > 0 else None
 
     def free_count(self) -> int:
@@ -239,7 +176,8 @@ class SharePartition:
 
     def backlog(self) -> Backlog:
         joined_count = 0 if self.order is None else self.order.joined_count
-        return Backlog(self.unfinished_count, self.counts[BLOCKED], self.unfinished_count - joined_count)
+        stretches_count = self.unfinished_count - joined_count
+        return Backlog(self.unfinished_count, self.counts[BLOCKED], stretches_count, self.counts[DELAYED])
 
     def must_run_alone(self, offset: int) -> bool:
         """Return whether the next delivery of this available record is its last, and may crash its worker.
@@ -263,6 +201,8 @@ class SharePartition:
                 self._changed[last.first] = last
                 self.counts[ACQUIRED] += end - first
                 self.unfinished_count += end - first
+                if self.cancels.ahead:
+                    self._pass_cancelled()
                 return
             run = self._add(first, end, 0)
         else:
@@ -271,6 +211,8 @@ class SharePartition:
         self._set(run, ACQUIRED, NEVER_MS)
         run.lock = lock
         run.delivery_count += 1
+        if self.cancels.ahead:
+            self._pass_cancelled()
 
     def start_lock(self, first: int, end: int, lock: Lock, now_ms: float) -> None:
         """Start the time of the lock on the offsets [first, end), because their records are sent to the worker now."""
@@ -284,7 +226,7 @@ class SharePartition:
         self._give_back([run for run in self._slice_runs(first, end) if run.lock is lock])
 
     def _give_back(self, runs: list[OffsetRun]) -> None:
-        for run in runs:
+        for run in self._end_requested(runs):
             run.delivery_count -= 1
             self._set(run, AVAILABLE, NEVER_MS)
 
@@ -298,6 +240,8 @@ class SharePartition:
         says how many were jobs, and those are counted as expired too.
         """
         new_count = max(0, end - self.next_offset)
+        if cancelled_count := self.cancels.finished_ahead_count(end):
+            new_jobs = JobCount(*(max(0, bound - cancelled_count) for bound in new_jobs))
         known_count = self._finish_unlocked(first, end) - new_count
         if known_count or new_jobs.at_most:
             self.expired_count += known_count + new_jobs.at_most
@@ -307,10 +251,12 @@ class SharePartition:
 
     def drop(self, first: int, end: int) -> None:
         """Finish the offsets [first, end) and count them as dropped. Locked offsets stay unfinished."""
-        self.dropped_count += self._finish_unlocked(first, end)
+        cancelled_count = self.cancels.finished_ahead_count(end)
+        self.dropped_count += self._finish_unlocked(first, end) - cancelled_count
 
     def truncate(self, end: int) -> None:
         """Forget all offsets from `end` on, because the log was truncated there and other records get these offsets."""
+        self.cancels.truncate(end)
         if end < self.next_offset:
             self._remove(self._slice_runs(end, self.next_offset))
             self.next_offset = end
@@ -322,6 +268,7 @@ class SharePartition:
         if end > self.next_offset:
             count += end - self.next_offset
             self.next_offset = end
+            self._pass_cancelled()
         return count
 
     # ---- the order of each key
@@ -360,6 +307,7 @@ class SharePartition:
         self._set(run, BLOCKED, NEVER_MS)
         self._join_blocked(end)
         self._join_blocked(first)
+        self._pass_cancelled()
 
     def _join_blocked(self, offset: int) -> None:
         """Join the blocked runs that meet at `offset`, or each job of a busy key would be stored as its own range."""
@@ -379,6 +327,11 @@ class SharePartition:
             if (run := self.run_at(offset)) is not None and run.state is BLOCKED:
                 self._set(self._slice_runs(offset, offset + 1)[0], AVAILABLE, NEVER_MS)
 
+    def _on_removed(self, runs: list[OffsetRun]) -> None:
+        if self.order is not None:
+            for run in reversed(runs):  # a long line is cheapest to shorten at its end
+                self._unblock(self.order.remove(run.first, run.end))
+
     # ---- an operator's actions
 
     def end_delay(self, offset: int) -> None:
@@ -392,6 +345,63 @@ class SharePartition:
         runs = [run for run in self._slice_runs(first, end) if run.state in (AVAILABLE, BLOCKED, DELAYED)]
         self._give_up(runs, REJECTED, now_ms)
         return [range(run.first, run.end) for run in runs]
+
+    # ---- cancelled jobs
+
+    def withdraw(self, offset: int) -> None:
+        """Finish an unfinished job without a dead letter. A locked job is finished when its delivery ends.
+
+        The job must not be dying, and not be in `cancels`.
+        """
+        if offset >= self.next_offset:
+            self.cancels.add_ahead(offset, CancelKind.FINISHED)
+            self.cancelled_count += 1
+            self._pass_cancelled()
+            return
+        (run,) = self._slice_runs(offset, offset + 1)
+        assert run.state < REJECTED, (offset, run.state)
+        self.cancels.request(offset)
+        if run.state is not ACQUIRED:
+            self._end_requested([run])
+
+    def reject_ahead(self, offset: int) -> None:
+        """Have a job that the queue has not reached rejected on arrival. It must not be in `cancels`."""
+        assert offset >= self.next_offset, (offset, self.next_offset)
+        self.cancels.add_ahead(offset, CancelKind.REJECTED)
+        self._pass_cancelled()
+
+    def _pass_cancelled(self) -> None:
+        """Move `next_offset` past the cancelled jobs that it has come to, so that `next_span` never begins with one."""
+        while self.cancels.ahead and self.cancels.ahead[0] <= self.next_offset:
+            offset, kind = self.cancels.pop_ahead()
+            if offset < self.next_offset:  # its record has left the log
+                self.finished.append(range(offset, offset + 1))
+                continue
+            self.next_offset += 1
+            if kind is CancelKind.REJECTED:
+                self.has_rejected_ahead = True
+                self._give_up([self._add(offset, offset + 1, 0)], REJECTED, NEVER_MS)
+
+    def _end_requested(self, runs: list[OffsetRun]) -> list[OffsetRun]:
+        """Finish the runs whose cancel was requested, and return the others. Such a run has only one record."""
+        requested = self.cancels.requested
+        if not requested:
+            return runs
+        others = [run for run in runs if run.first not in requested]
+        ended = [run for run in runs if run.first in requested]
+        self.cancelled_count += self._remove(ended)
+        for run in ended:
+            self.cancels.finish(run.first)
+        return others
+
+    def _end_unlocked_requests(self) -> None:
+        """Finish the loaded jobs whose cancel was requested, and whose locks have ended with the former leader."""
+        for offset in list(self.cancels.requested):
+            runs = self._slice_runs(offset, offset + 1)
+            if not runs:  # an operator has skipped the job
+                self.cancels.forget(offset)
+            elif runs[0].state is not ACQUIRED:
+                self._end_requested(runs)
 
     # ---- verdicts
 
@@ -488,14 +498,17 @@ class SharePartition:
             self._count_deliveries(runs, _OUTCOMES[verdict], now_ms)
         if verdict is Verdict.ACCEPT:
             self._remove(runs)
+            if self.cancels.requested:
+                for offset in self.cancels.requested.keys() & {run.first for run in runs}:
+                    self.cancels.forget(offset)
         elif verdict is Verdict.RELEASE:
             self._release(runs, now_ms, delay_ms)
         elif verdict is Verdict.REJECT:
-            self._give_up(runs, REJECTED, now_ms)
+            self._give_up(self._end_requested(runs), REJECTED, now_ms)
         elif verdict is Verdict.GIVE_BACK:
             self._give_back(runs)
         elif verdict is Verdict.SNOOZE:
-            for run in runs:
+            for run in self._end_requested(runs):
                 wait_ms = self._retry_delay_ms(run, delay_ms)
                 run.delivery_count -= 1
                 self._set(run, DELAYED if wait_ms else AVAILABLE, now_ms + wait_ms if wait_ms else NEVER_MS)
@@ -517,7 +530,7 @@ class SharePartition:
     def _release(self, runs: list[OffsetRun], now_ms: float, delay_ms: int | None) -> None:
         """Make the runs available again after their delay, or give them up if they have used all their deliveries."""
         exhausted = []
-        for run in runs:
+        for run in self._end_requested(runs):
             if run.delivery_count >= self.limits.deliveries_max:
                 exhausted.append(run)
                 continue
@@ -547,8 +560,11 @@ class SharePartition:
         if now_ms < self.due_ms:
             return False
         unlocked = []
-        ended = [run for run in self._runs if run.due_ms <= now_ms]
-        self.due_ms = min([run.due_ms for run in self._runs if run.due_ms > now_ms], default=NEVER_MS)
+        ended = [run for run in self._locked if run.due_ms <= now_ms]
+        ended += self._pop_due_delays(now_ms, DELAYS_ENDED_AT_ONCE)
+        self.due_ms = min([run.due_ms for run in self._locked if run.due_ms > now_ms], default=NEVER_MS)
+        if self._delays:
+            self.due_ms = min(self.due_ms, self._delays[0][0])
         for run in ended:
             if run.lock is None:
                 self._set(run, AVAILABLE, NEVER_MS)
@@ -610,7 +626,8 @@ class SharePartition:
         assert offset < self.next_offset, (offset, self.next_offset)
         assert not self.is_unfinished(offset), offset
         index = bisect_right(self._firsts, offset)
-        self._add(offset, offset + 1, 0)
+        self.cancels.forget(offset)
+        self._set(self._add(offset, offset + 1, 0), AVAILABLE, NEVER_MS)
         # `_add` has appended the run, so move it to its position in the order of offsets.
         self._runs.insert(index, self._runs.pop())
         self._firsts.insert(index, self._firsts.pop())
@@ -619,12 +636,11 @@ class SharePartition:
 
     def dead_letters(self) -> list[tuple[Span, RecordState]]:
         """Return the rejected and the exhausted records, which wait to be copied to the topic of dead letters."""
-        runs = (run for run in self._runs if run.state >= REJECTED)
-        return [(Span(run.first, run.end, run.delivery_count), run.state) for run in runs]
+        return sorted((Span(run.first, run.end, run.delivery_count), run.state) for run in self._dying)
 
     def last_locks(self) -> list[Lock]:
         """Return the locks under which the records that wait for their dead letters were given up."""
-        return [run.past.last_lock for run in self._runs if run.past.last_lock is not None]
+        return [run.past.last_lock for run in self._dying if run.past.last_lock is not None]
 
     def finish_dead_letters(self, first: int, end: int) -> None:
         """Finish the records in [first, end) whose dead letters have been written, and count them as dead."""
@@ -654,103 +670,12 @@ class SharePartition:
             expired_count_min=self.expired_count_min,
             whole_from_offset=self.whole_from_offset,
             written_at_ms=wall_ms if self.counts[DELAYED] else 0,
+            cancels=self.cancels.stored(is_change=form is Form.CHANGE) if self.cancels.is_used else [],
+            cancelled_count=self.cancelled_count,
         )
 
     def forget_changes(self) -> None:
         """Make the present state the base of the next change that `stored` returns."""
         self._changed = {}
         self.finished = []
-
-    # ---- runs
-
-    def run_from(self, offset: int) -> OffsetRun | None:
-        """Return the run that has this offset, or else the next run if there is one."""
-        index = bisect_left(self._firsts, offset)
-        return self.run_at(offset) or (self._runs[index] if index < len(self._runs) else None)
-
-    def run_at(self, offset: int) -> OffsetRun | None:
-        """Return the run that has this offset, or None if the offset is finished or was never given out."""
-        index = bisect_right(self._firsts, offset)
-        return self._runs[index - 1] if index > 0 and offset < self._runs[index - 1].end else None
-
-    def _add(self, first: int, end: int, delivery_count: int) -> OffsetRun:
-        """Append a run of available records after all other runs, and return it."""
-        run = self._changed[first] = OffsetRun(first, end, delivery_count)
-        self._runs.append(run)
-        self._firsts.append(first)
-        if first < self._available_from:  # noqa: PLR1730 - faster than `min`
-            self._available_from = first
-        self.counts[AVAILABLE] += end - first
-        self.unfinished_count += end - first
-        return run
-
-    def _set(self, run: OffsetRun, state: RecordState, due_ms: float) -> None:
-        """Put the run into `state` until `due_ms`, remove its lock, and update the counts."""
-        self.counts[run.state] -= run.end - run.first
-        self.counts[state] += run.end - run.first
-        run.state = state
-        run.lock = None
-        run.is_stored = False
-        run.locked_ms = NEVER_MS
-        self._changed[run.first] = run
-        if state is ACQUIRED:
-            self._locked[run] = None
-        elif run in self._locked:
-            del self._locked[run]
-        if state is AVAILABLE and run.first < self._available_from:
-            self._available_from = run.first
-        self._set_due(run, due_ms)
-
-    def _set_due(self, run: OffsetRun, due_ms: float) -> None:
-        run.due_ms = due_ms
-        self.due_ms = min(self.due_ms, due_ms)
-
-    def _slice_runs(self, first: int, end: int) -> list[OffsetRun]:
-        """Return the runs within the offsets [first, end), after splitting the runs that cross either bound."""
-        if first >= end:
-            return []
-        index = self._divide_at(first)
-        return self._runs[index : self._divide_at(end)]
-
-    def _divide_at(self, offset: int) -> int:
-        """Split the run that crosses `offset`, if any. Return the index of the first run at or after `offset`."""
-        index = bisect_right(self._firsts, offset)
-        if not index:
-            return 0
-        run = self._runs[index - 1]
-        if run.first == offset:
-            return index - 1
-        if offset < run.end:
-            rest = OffsetRun(offset, run.end, run.delivery_count)
-            rest.state = run.state
-            rest.lock = run.lock
-            rest.due_ms = run.due_ms
-            rest.is_stored = run.is_stored
-            rest.locked_ms = run.locked_ms
-            rest.past = run.past
-            run.end = offset
-            self._changed[run.first] = run
-            self._changed[offset] = rest
-            if run.state is ACQUIRED:
-                self._locked[rest] = None
-            self._runs.insert(index, rest)
-            self._firsts.insert(index, offset)
-        return index
-
-    def _remove(self, runs: list[OffsetRun]) -> int:
-        """Finish the runs; returns the number of their records."""
-        count = 0
-        for run in runs:
-            index = bisect_right(self._firsts, run.first) - 1
-            del self._runs[index], self._firsts[index]
-            if run.state is ACQUIRED:
-                del self._locked[run]
-            self._changed[run.first] = None
-            self.finished.append(range(run.first, run.end))
-            self.counts[run.state] -= run.end - run.first
-            count += run.end - run.first
-        self.unfinished_count -= count
-        if self.order is not None:
-            for run in reversed(runs):  # a long line is cheapest to shorten at its end
-                self._unblock(self.order.remove(run.first, run.end))
-        return count
+        self.cancels.changed = {}

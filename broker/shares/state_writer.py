@@ -30,6 +30,8 @@ SAVED_AT_ONCE: Final = 500
 """The most states in one call, because this broker and the coordinator each handle a call in one loop iteration."""
 SAVED_BYTES_AT_ONCE: Final = 128 * 1024
 """The size at which a call takes no further state, for the same reason."""
+REPEATED_BYTES_PER_S: Final = 4 * 2**20
+"""A failed write is repeated with the whole state. This rate keeps a large state from filling the core meanwhile."""
 
 
 class Saved(Protocol):
@@ -125,6 +127,8 @@ class StateWriter:
             except (RefusedError, OutcomeUnknownError) as error:
                 for queue in (*sent, *unsent):
                     queue.on_save_failed(error.message)
+                if (call_bytes := sum(size_bytes(share.state) for share in call.shares)) > 4 * SAVED_BYTES_AT_ONCE:
+                    await asyncio.sleep(call_bytes / REPEATED_BYTES_PER_S)
                 return False
             for queue, share, is_saved in zip(sent, call.shares, outcomes, strict=True):
                 if is_saved:

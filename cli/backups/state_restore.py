@@ -290,6 +290,11 @@ def queue_restores(
             ],
         }
         del partition["has_presets"], partition["has_preset_delays"], partition["letters"]
+        del partition["cancels"], partition["cancelled_count"]
+        if queue.cancels or queue.cancelled_count:
+            cancels = [cancel for cancel in queue.cancels if cancel[0] < end]
+            partition |= {"cancels": cancels, "cancelled_count": queue.cancelled_count}
+            entries_count += len(cancels)
         if queue.letters is not None:
             partition |= {"seal_key": queue.letters.seal_key, "waiting_letters": queue.letters.waiting}
             partition |= {"copied_letters": queue.letters.copied} if queue.letters.copied else {}

@@ -91,6 +91,7 @@ class InterruptJob(Message):
     number: int
     has_lock: bool
     is_overdue: bool
+    is_cancelled: bool
 
 
 class Stopping(Message):
@@ -247,6 +248,7 @@ class _Host:
                     elif isinstance(message, InterruptJob) and (running := self._jobs.get(message.number)) is not None:
                         running.job.has_lock = message.has_lock
                         running.job.is_overdue = message.is_overdue
+                        running.job.is_cancelled = message.is_cancelled
                         if self._needs_loop:
                             self._on_loop(self._interrupt, running)
                         else:
@@ -306,17 +308,18 @@ class _Host:
     async def _finish(self, running: _RunningJob, result: JobOutcome | Awaitable[object]) -> None:
         if not isinstance(result, JobOutcome):
             result = await await_function(result, running.job, lambda: running.is_interrupted)
-        if running.job.is_overdue:
-            await self._await_leftovers()
+        if running.job.is_overdue or running.job.is_cancelled:
+            await self._await_leftovers(running.job)
         self._end(running, result)
 
-    async def _await_leftovers(self) -> None:
+    async def _await_leftovers(self, job: Job) -> None:
         """Wait for the executor's present calls and for all child processes, which a cancellation does not end (Q7).
 
-        Some may belong to other jobs. If the wait lasts, the command replaces this process, and so ends all of them.
+        Some may belong to other jobs. If the wait lasts past the time limit, the command replaces this process, and so
+        ends all of them. Before that limit, child processes are not awaited, because some may never end.
         """
         calls = self._executor.unfinished.copy()
-        while not all(call.done() for call in calls) or _has_children():
+        while not all(call.done() for call in calls) or (job.is_overdue and _has_children()):
             with contextlib.suppress(asyncio.CancelledError):  # the job's own cancellation may come only now
                 await asyncio.sleep(LEFTOVERS_S)
 

@@ -285,7 +285,7 @@ class FunctionProcess:
     def _interrupt(self, number: int, job: Job) -> None:
         if number not in self._jobs:
             return
-        self._outbox.add(InterruptJob(number, job.has_lock, job.is_overdue))
+        self._outbox.add(InterruptJob(number, job.has_lock, job.is_overdue, job.is_cancelled))
         self.flush()
         if job.is_overdue:
             timer = threading.Timer(GRACE_S, self._on_stuck, (number, job))

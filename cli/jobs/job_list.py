@@ -15,7 +15,8 @@ from cli.jobs.retry import content_text, letter_name
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, age, print_rows
-from kraft_log.api_types import FetchedData, JobData, JobList
+from kraft_log.api_types import FetchedData, JobData, JobList, JobStateData
+from kraft_log.core.queues.ref_texts import parse_ref
 from kraft_log.core.tasks.task_names import task_name_of
 
 LIMIT_MAX: Final = 10_000
@@ -31,8 +32,30 @@ class _Job(JobData):
     """The name of the job's task, be it Kraft's or Celery's."""
 
 
-@command(only_prints=True)
+_REF_COLUMNS: Final[Columns[JobStateData]] = (
+    Column("TOPIC", lambda job: job["topic_name"]),
+    Column("PARTITION", lambda job: job["partition_id"]),
+    Column("OFFSET", lambda job: job["offset"]),
+    Column("STATE", lambda job: job["state"]),
+    Column("DELIVERIES", lambda job: job["delivery_count"]),
+    Column("REASON", lambda job: job["reason"]),
+    Column("NOTE", lambda job: job["note"]),
+)
+
+
+def check_ref(_context: click.Context, _option: click.Parameter, ref: str | None) -> str | None:
+    """Refuse a text that is no reference of a job. This is the callback of an option."""
+    try:
+        if ref is not None:
+            parse_ref(ref)
+    except ValueError as error:
+        raise click.BadParameter(printable(str(error))) from None
+    return ref
+
+
+@command(only_prints=True, takes={"--ref": ""})
 @click.argument("name", metavar="GROUP", shell_complete=complete_groups)
+@click.option("--ref", metavar="REF", callback=check_ref, help="Show the state of the job with this reference.")
 @click.option("-t", "--topic", metavar="TOPIC", shell_complete=complete_topics, help="Only the jobs of this topic.")
 @click.option("-p", "--partition", type=click.IntRange(0), metavar="N", help="Only the jobs of this partition.")
 @click.option(
@@ -47,6 +70,7 @@ class _Job(JobData):
 def jobs(
     *,
     name: str,
+    ref: str | None,
     topic: str | None,
     partition: int | None,
     offset: int | None,
@@ -59,6 +83,7 @@ def jobs(
       kraft group jobs senders
       kraft group jobs senders --state delayed
       kraft group jobs senders -t mails -p 0 -o 47
+      kraft group jobs senders --ref mails:0:47:5f1c09a2be37d846
 
     The job that has run longest comes first, and jobs that wait for their key come last. The list omits new jobs, which
     kraft group describe counts, and dead letters, which kraft group retry --dry-run lists. With -o, it finds those too,
@@ -66,6 +91,10 @@ def jobs(
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     client = HttpClient.of(invocation)
+    if ref is not None:
+        found = client.api.get_share_group_job_state(name, ref=ref)
+        print_rows(invocation, [column for column in _REF_COLUMNS if column.text(found) != "-"], [found])
+        return
     answer = client.api.list_share_group_jobs(
         name, topic=topic, partition=partition, offset=offset, state=state, limit=limit
     )

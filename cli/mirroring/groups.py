@@ -363,7 +363,8 @@ class GroupCopier:
             feed = self._feeds.get(key)
             if queue is None or feed is None or feed.mirror is None or not _has_more_than_start(queue):
                 continue
-            if (end := feed.mirror.capped(queue.next_offset)) is not None:
+            named_end = max([queue.next_offset, *(offset + 1 for offset, _ in queue.cancels[-1:])])
+            if (end := feed.mirror.capped(named_end)) is not None:
                 states.append((GroupOffset(*key, group.offsets[key].offset, queue=queue), end))
         if self.copies_states:
             for call in queue_restores(group.group_id, states, is_copy=True):
@@ -415,7 +416,8 @@ def _states_in(described: ResponseGroup, keys: Container[Key]) -> dict[Key, Queu
 
 
 def _has_more_than_start(queue: QueueCopy) -> bool:
-    return bool(queue.unfinished or queue.letters or queue.dead_count or queue.dropped_count or queue.expired_count)
+    has_counts = queue.dead_count or queue.dropped_count or queue.expired_count or queue.cancelled_count
+    return bool(queue.unfinished or queue.letters or queue.cancels or has_counts)
 
 
 def _subject(group_id: str) -> str:

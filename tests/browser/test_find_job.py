@@ -39,7 +39,7 @@ def finish(node, name, outcome):
 
 
 async def finds(tab, wanted, *lines):
-    await tab.get_by_label("Task id or key").fill(wanted)
+    await tab.get_by_label("Reference, task id or key").fill(wanted)
     await button(tab, "Find job").click()
     await expect(tab.get_by_role("status", name="Found jobs").locator("> *")).to_have_text([*map(re.compile, lines)])
 

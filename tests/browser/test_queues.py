@@ -243,7 +243,7 @@ async def test_a_task_is_found_by_its_id_as_a_job_and_as_a_schedule(tab, node):
         " own-id ": [r"find-mail-\d at 0 running"],
         "retried": ["find scheduled for ", "find-0 at 0 finished"],
     }.items():
-        await tab.get_by_label("Task id or key").fill(wanted)
+        await tab.get_by_label("Reference, task id or key").fill(wanted)
         await button(tab, "Find job").click()
         await expect(found.locator("> *")).to_have_text([*map(re.compile, lines)])
     await found.get_by_role("link", name="find", exact=True).click()

@@ -19,12 +19,14 @@ RELEASED = {
     ),
     16: """
         COPIED_PRODUCERS
+        JOB_REFERENCES
         KEPT_JOBS
         GUARDED_LETTER_TOPICS
         MIRRORED_QUEUES
         DELETED_POSITIONS
         MISSING_OFFSETS
         LISTED_READERS
+        UNCOUNTED_RETRIES
     """,
 }
 DECLARED = {name: version for name, version in vars(features).items() if name.isupper()}

@@ -7,7 +7,8 @@
 --kind NAME         what fails: replication (the default), clocks, slow-disks, late-joins, flapping, operator,
                     transactions, one-failure, groups, queues, ordered-queues, backups, mirrors, tiering,
                     tiered-transactions, schedules, few-producers, everything, progress, racks, rack-transactions,
-                    rack-tiering, rack-everything, distance, outages, sole-replicas, late-retries, a scenario
+                    rack-tiering, rack-everything, distance, outages, sole-replicas, late-retries, cancelled-jobs,
+                    a scenario
 --without 3,joins-2 leave these faults out
 --mutants           inject one bug after another, all or those named, and print how soon each is found
 --record            with --mutants: store the seeds that found them, so that later searches begin there

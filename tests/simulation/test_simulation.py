@@ -20,6 +20,7 @@ from tests.simulation.harness.campaign import checked
 from tests.simulation.harness.faults.differing_files import EXPIRIES
 from tests.simulation.harness.kinds import (
     BACKUPS,
+    CANCELLED_JOBS,
     CLOCKS,
     DIFFERING_FILES,
     DISTANCE,
@@ -54,6 +55,7 @@ from tests.simulation.harness.kinds import (
 from tests.simulation.harness.run import RunResult, run
 from tests.simulation.harness.series import RecordCounts, few, many
 from tests.simulation.progress.course import NETWORK_FAULTS
+from tests.simulation.queues.cancelling import CANCELLED, CANCELLED_BLOCKED, CANCELS
 from tests.simulation.queues.expiring import CHECKS
 from tests.simulation.queues.ordering import KEPT_OPEN, NODE_FULL, PARTITION_FULL, RETRIED, SAME_KEY, SEEKS
 from tests.simulation.queues.trimming import TRIMS
@@ -209,6 +211,13 @@ def test_the_default_retention_deletes_only_what_nobody_needs_whatever_fails(
 )
 def test_an_ordered_queue_keeps_the_order_of_each_key_whatever_fails(seed: int, record_counts: RecordCounts) -> None:
     record_counts(checked(seed, ORDERED_QUEUES).transactions)
+
+
+@each_seed(many(range(24), means={CANCELS: 10}, occur=(*CANCELLED.values(), CANCELLED_BLOCKED)))
+def test_a_cancelled_job_never_begins_and_no_other_is_lost_whatever_fails(
+    seed: int, record_counts: RecordCounts
+) -> None:
+    record_counts(checked(seed, CANCELLED_JOBS).transactions)
 
 
 @each_seed(many(range(4), means={SAME_KEY: 10}))

@@ -49,6 +49,8 @@ class QueueCounts(Answer):
     """How many dead letters wait for an operator, because they were neither retried nor discarded."""
     dropped_count: int
     """How many jobs were given up without a dead letter, since the group began or was last reset."""
+    cancelled_count: int
+    """How many jobs were cancelled by their reference, in the same time. Scheduled jobs are not among them."""
     expired_count: int
     """At most how many jobs retention, a trim, compaction or damage has removed before they were finished.
 
@@ -115,6 +117,7 @@ def counts_of(views: Sequence[PartitionView], now_ms: int) -> QueueCounts:
         failed_per_s=failed_per_s,
         dead_count=sum(counts.dead_count for counts in ended),
         dropped_count=sum(counts.dropped_count for counts in ended),
+        cancelled_count=sum(counts.cancelled_count for counts in ended),
         expired_count=sum(counts.expired_count for counts in ended),
         expired_count_min=sum(view.expired_count_min for view in ended),
     )

@@ -121,12 +121,12 @@ async def post_run_now(received: GroupRequest, body: RunNowRequest) -> RunNowRes
     via=at_queue_coordinator,
     example={"topic_name": "orders", "partition_id": 0, "offset": 7, "delivery_count": 1},
     path_values=A_SHARE_GROUP,
-    errors={409: "the job is running, has ended or has not been reached, or the group has no dead-letter queue"},
+    errors={409: "the job is running or has ended, a limit is reached, or the group has no dead-letter queue"},
 )
 async def post_cancel(received: GroupRequest, body: ChosenJob) -> None:
     """Cancel a delayed or waiting job, which becomes a dead letter.
 
-    The dead letter names the client, and can be retried.
+    The dead letter names the client, and can be retried. It is written when the queue has reached the job.
     """
     (partition,) = _by_partition(received, [body])
     call = CancelJob(received.group_id, partition, body.offset, body.delivery_count, _operator())

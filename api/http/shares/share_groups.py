@@ -100,6 +100,7 @@ class ShareGroupData(ShareGroupEntry, tag="KraftShareGroup"):
     failed_per_s: float | None
     dead_count: int
     dropped_count: int
+    cancelled_count: int
     expired_count: int
     expired_count_min: int
     presets: dict[str, str]

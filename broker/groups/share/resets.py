@@ -1,14 +1,15 @@
 """What a reset makes of a share group's state in one partition. This module is pure.
 
-A *replay* begins again at an offset, so that every later record is a new job. A *skip* only finishes the jobs before
-its offset, and keeps all other jobs' states and the dead letters. So a skip never makes a finished job run again (Q1).
+A *replay* begins again at an offset, so that every later record is a new job, except for the cancelled jobs that the
+queue has not passed. A *skip* only finishes the jobs before its offset, and keeps all other jobs' states and the dead
+letters. So a skip never makes a finished job run again (Q1).
 """
 
 from typing import NamedTuple
 
 from msgspec import structs
 
-from broker.groups.share.state import NOT_STARTED, ShareState, StoredRange, StoredReason
+from broker.groups.share.state import NOT_STARTED, CancelKind, ShareState, StoredRange, StoredReason
 
 
 class ResetEffect(NamedTuple):
@@ -27,7 +28,7 @@ def after_reset(old: ShareState, wanted: ShareState, position: int, *, is_skip: 
     epoch = max(position, old.epoch + 1)
     has_started = old.next_offset != NOT_STARTED
     return structs.replace(
-        _skipped_to(old, wanted) if is_skip and has_started else _with_letters(wanted, old),
+        _skipped_to(old, wanted) if is_skip and has_started else _with_cancels(_with_letters(wanted, old), old),
         epoch=epoch,
         reset_epoch=epoch,
         trim_offset=old.trim_offset,
@@ -72,6 +73,21 @@ def _ranges_from(state: ShareState, offset: int) -> list[StoredRange]:
     if ranges and (first := ranges[0]).first_offset < offset:
         ranges[0] = structs.replace(first, first_offset=offset, count=first.first_offset + first.count - offset)
     return ranges
+
+
+def _with_cancels(state: ShareState, old: ShareState) -> ShareState:
+    """Return the new `state` of a reset, with the cancels that the `old` state's queue has yet to carry out (Q2)."""
+    cancels = {cancel.first_offset: cancel for cancel in state.cancels}
+    cancelled_count = state.cancelled_count
+    for cancel in old.cancels:
+        offset = cancel.first_offset
+        is_open = offset >= old.next_offset or cancel.state == CancelKind.REQUESTED
+        if is_open and offset >= state.next_offset and offset not in cancels:
+            kind = CancelKind.REJECTED if cancel.state == CancelKind.REJECTED else CancelKind.FINISHED
+            cancels[offset] = structs.replace(cancel, state=int(kind))
+            cancelled_count += kind is CancelKind.FINISHED
+    kept = [cancels[offset] for offset in sorted(cancels)]
+    return structs.replace(state, cancels=kept, cancelled_count=cancelled_count)
 
 
 def _with_letters(state: ShareState, old: ShareState) -> ShareState:

@@ -1,6 +1,6 @@
 """Stores a large queue state as a snapshot and a chain of updates, so that a write costs only what has changed.
 
-Pure. A *change* is a `ShareState` with all its numbers, but with only the changed entries in `ranges`,
+Pure. A *change* is a `ShareState` with all its numbers, but with only the changed entries in `ranges`, `cancels`,
 `waiting_letters` and `reasons`. An entry replaces the entry with the same first offset or number. A count of 0, or an
 empty reason, removes that entry. A change never alters `cleared_unsealed_offsets`.
 
@@ -13,11 +13,13 @@ always give a state that a leader has written, wherever the log ends and however
 
 from bisect import bisect_left
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from operator import attrgetter
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar, cast
 
 from msgspec import structs
 
+from broker.groups.share.range_pages import RangePages
 from broker.groups.share.records import ShareStateUpdate
 from broker.groups.share.state import ShareState, StoredRange, StoredReason, WaitingLetters
 
@@ -28,6 +30,8 @@ REWRITTEN_BYTES_MAX: Final = 256
 
 A job that is acquired and then accepted leaves nothing in the rewritten update, so such jobs never lengthen the chain.
 """
+LISTED_RANGES_MAX: Final = 4_096
+"""A state with more ranges keeps them in `RangePages`."""
 
 Entry = TypeVar("Entry", StoredRange, WaitingLetters)
 _first_offset: Final[Callable[[StoredRange], int]] = attrgetter("first_offset")
@@ -69,7 +73,7 @@ NO_CHAIN: Final = Chain()
 
 def size_bytes(state: ShareState) -> int:
     """Estimate the stored size of the lists in a state or a change."""
-    size = RANGE_BYTES * (len(state.ranges) + len(state.waiting_letters))
+    size = RANGE_BYTES * (len(state.ranges) + len(state.waiting_letters) + len(state.cancels))
     for reason in state.reasons:
         size += len(reason.text) + OFFSET_BYTES * len(reason.offsets)
     return size + OFFSET_BYTES * len(state.cleared_unsealed_offsets)
@@ -77,18 +81,33 @@ def size_bytes(state: ShareState) -> int:
 
 def unchanged(state: ShareState) -> ShareState:
     """Return the change that has the numbers of `state`, and alters no list."""
-    return structs.replace(state, ranges=[], waiting_letters=[], reasons=[], cleared_unsealed_offsets=[])
+    return structs.replace(state, ranges=[], waiting_letters=[], reasons=[], cancels=[], cleared_unsealed_offsets=[])
 
 
 def applied(state: ShareState, change: ShareState) -> ShareState:
     """Return the whole state after `change`. `state` itself stays as it is, because an undo may need it."""
     return structs.replace(
         change,
-        ranges=_replaced(state.ranges, change.ranges, _first_offset),
+        ranges=_replaced_ranges(state.ranges, change.ranges) if change.ranges else state.ranges,
+        cancels=_replaced(state.cancels, change.cancels, _first_offset) if change.cancels else state.cancels,
         waiting_letters=_replaced(state.waiting_letters, change.waiting_letters, _first_number),
         reasons=_replaced_reasons(state.reasons, change.reasons),
         cleared_unsealed_offsets=state.cleared_unsealed_offsets,
     )
+
+
+def _replaced_ranges(ranges: list[StoredRange], changed: list[StoredRange]) -> list[StoredRange]:
+    """Do `_replaced` for the ranges of a state. Readers of the result may use only the methods of a sequence."""
+    known: Sequence[StoredRange] = ranges
+    if len(ranges) <= LISTED_RANGES_MAX:
+        return _replaced(ranges if type(known) is list else list(known), changed, _first_offset)
+    pages = known if isinstance(known, RangePages) else RangePages.of(ranges)
+    return cast("list[StoredRange]", pages.changed(changed, partial(_replaced, key=_first_offset)))
+
+
+def encodable(state: ShareState) -> ShareState:
+    """Return the state with a plain list of ranges, as it must be stored or sent."""
+    return state if type(state.ranges) is list else structs.replace(state, ranges=list(state.ranges))
 
 
 def replayed(snapshot: ShareState, updates: Mapping[int, ShareStateUpdate]) -> tuple[ShareState, Chain]:
@@ -113,6 +132,7 @@ def _joined(state: ShareState, changes: Sequence[ShareState]) -> ShareState:
     """Return one change of `state` that does what `changes` do in their order."""
     ranges = {stored_range.first_offset: stored_range for change in changes for stored_range in change.ranges}
     letters = {letter_range.first_number: letter_range for change in changes for letter_range in change.waiting_letters}
+    cancels = {cancel.first_offset: cancel for change in changes for cancel in change.cancels}
     texts = {offset: reason.text for change in changes for reason in change.reasons for offset in reason.offsets}
     return structs.replace(
         changes[-1],
@@ -120,6 +140,7 @@ def _joined(state: ShareState, changes: Sequence[ShareState]) -> ShareState:
             stored_range for first, stored_range in ranges.items() if stored_range.count or _has_range(state, first)
         ],
         waiting_letters=list(letters.values()),
+        cancels=list(cancels.values()),
         reasons=grouped_reasons(texts),
     )
 

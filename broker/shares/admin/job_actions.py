@@ -6,9 +6,12 @@ alone, so a repeated request can't skip the job's next delay (P4). No lock is to
 
 from typing import Final
 
+from broker.shares.admin.letter_review import JobReader
 from broker.shares.calls import CancelJob, CancelKey, KeyCancellation, RunJobsNow
+from broker.shares.cancels import AHEAD_MAX
 from broker.shares.dead_letters import CANCELLED_BY, REASON_LENGTH_MAX
-from broker.shares.partition import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, REJECTED, SharePartition
+from broker.shares.offset_runs import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, REJECTED
+from broker.shares.partition import SharePartition
 from broker.shares.queue import Queue
 from broker.steps import Pace
 from metadata.group_configs import DEAD_LETTER_TOPIC, SHARE_ORDER, SHARE_UNFINISHED_MAX
@@ -34,22 +37,58 @@ async def run_jobs_now(queue: Queue, call: RunJobsNow) -> dict[int, str]:
     return problems
 
 
-async def cancel_job(queue: Queue, call: CancelJob, now_ms: float) -> str | None:
-    """Reject a delayed or waiting job in the operator's name, and store that. Return None, or why nothing was done."""
+async def cancel_job(queue: Queue, call: CancelJob, now_ms: float, *, may_be_ahead: bool) -> str | None:
+    """Reject a delayed or waiting job in the operator's name, and store that. Return None, or why nothing was done.
+
+    Only with `may_be_ahead` can that be a job that the queue has not reached.
+    """
     core = queue.core
     offset = call.offset
     problem = None
+    is_job_ahead = may_be_ahead and offset >= core.next_offset and await _is_job(queue, offset)
     run = core.run_at(offset)
     if not core.limits.has_dead_letters:
         problem = NO_DEAD_LETTERS
+    elif is_job_ahead and offset >= core.next_offset and core.cancels.kind_at(offset) is None:
+        problem = _cancel_ahead(queue, call)
     elif run is None or run.state not in (DELAYED, AVAILABLE, BLOCKED) or run.delivery_count != call.delivery_count:
         problem = _problem(core, offset, call.delivery_count)
-    elif _would_scatter(queue, offset):
-        problem = "its partition's unfinished jobs are too scattered: cancel its whole key, or the key's earlier jobs"
-    else:
+    elif (problem := cancel_refusal(queue, offset)) is None:
         _cancel(queue, offset, offset + 1, call.operator, now_ms)
     await queue.store()
     return problem
+
+
+async def _is_job(queue: Queue, offset: int) -> bool:
+    """Return whether the log has a job at this offset. Raises RefusedError if the log or the queue can't say that."""
+    is_written = offset < queue.replica.latest_offset(committed_only=False)
+    is_job = is_written and await JobReader(queue).read(offset) is not None
+    if not queue.is_open:
+        raise queue.unavailable_error()
+    return is_job
+
+
+def _cancel_ahead(queue: Queue, call: CancelJob) -> str | None:
+    if call.delivery_count:
+        return f"its delivery count is 0, not {call.delivery_count}"
+    if queue.settings.committed_only and call.offset >= queue.replica.log.last_stable_offset:
+        return "it is in or behind a transaction that is still open: retry when that has ended"
+    if (refusal := cancel_refusal(queue, call.offset)) is None:
+        queue.core.reject_ahead(call.offset)
+        queue.letters.note_reason([call.offset], (CANCELLED_BY + call.operator)[:REASON_LENGTH_MAX])
+    return refusal
+
+
+def cancel_refusal(queue: Queue, offset: int) -> str | None:
+    """Return the limit that the cancel of this waiting or delayed job would exceed, or None."""
+    if offset > queue.core.next_offset and len(queue.core.cancels.ahead) >= AHEAD_MAX:
+        return (
+            f"its partition has {AHEAD_MAX:,} cancelled jobs that the queue has not reached, which is the limit: "
+            "let workers run, or skip the backlog with kraft group seek"
+        )
+    if _would_scatter(queue, offset):
+        return "its partition's unfinished jobs are too scattered: cancel its whole key, or the key's earlier jobs"
+    return None
 
 
 async def cancel_key(queue: Queue, call: CancelKey, now_ms: float) -> KeyCancellation | str:
@@ -99,13 +138,15 @@ def _would_scatter(queue: Queue, offset: int) -> bool:
     core = queue.core
     if core.order is None or not core.order.is_inside_stretch(offset):
         return False
-    return core.backlog().stretches_count + queue.letter_writer.dying_count >= SHARE_UNFINISHED_MAX
+    return core.limits.stretches_count(core.backlog()) + queue.letter_writer.dying_count >= SHARE_UNFINISHED_MAX
 
 
 def _problem(core: SharePartition, offset: int, delivery_count: int) -> str:
     """Describe a job that is not in the state that an action needs."""
     if (run := core.run_at(offset)) is None:
-        return "it is finished or dead" if offset < core.next_offset else "the queue has not reached it yet"
+        if offset < core.next_offset:
+            return "it is finished or dead"
+        return "the queue has not reached it yet" if core.cancels.kind_at(offset) is None else "it is cancelled already"
     if run.state is ACQUIRED:
         return "it is running"
     if run.state >= REJECTED:

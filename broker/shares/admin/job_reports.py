@@ -5,10 +5,10 @@ from typing import Final, get_args
 
 from msgspec import structs
 
-from broker.groups.share.state import RecordState
+from broker.groups.share.state import CancelKind, RecordState
 from broker.shares.admin.letter_review import JobReader
-from broker.shares.calls import JobListing, JobReport, JobState, ListJobs
-from broker.shares.partition import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, EXHAUSTED, REJECTED, OffsetRun
+from broker.shares.calls import CANCELLED_AHEAD, JobListing, JobReport, JobState, ListJobs
+from broker.shares.offset_runs import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, EXHAUSTED, REJECTED, OffsetRun
 from broker.shares.queue import Queue
 from broker.steps import Pace, sort
 from metadata.group_configs import SHARE_RATE_LIMIT
@@ -69,23 +69,35 @@ def _of_same_run(queue: Queue, head: JobReport, offset: int) -> JobReport:
 async def find_job(queue: Queue, offset: int, now_ms: float) -> JobReport:
     """Return the state of the record at `offset`. Raises RefusedError if the log can't be read now."""
     core = queue.core
-    replica = queue.replica
     position = (queue.partition, offset)
-    if (run := core.run_at(offset)) is not None:
-        return _report(queue, run, offset, now_ms)
-    is_new = offset >= core.next_offset
-    if is_new and offset >= (end_offset := replica.latest_offset(committed_only=False)):
+    if core.is_unfinished(offset):
+        return report_job(queue, offset, now_ms)
+    if offset >= core.next_offset and offset >= (end_offset := queue.replica.latest_offset(committed_only=False)):
         return JobReport(*position, "unwritten", note=f"the next record of this partition gets the offset {end_offset}")
-    if is_new and offset >= replica.latest_offset(committed_only=queue.settings.committed_only):
-        return JobReport(*position, "waiting", 0, note="it is in or behind a transaction that is still open")
     if await JobReader(queue).read(offset) is None:
         note = "its record was removed, was aborted with its transaction, or is the marker of a transaction"
         return JobReport(*position, "gone", note=note)
-    if is_new:
-        return JobReport(*position, "waiting", 0, note=_obstacle(queue, offset))
-    dropped = "dropped, " if core.dropped_count else ""
-    note = f"it was accepted, {dropped}skipped by the group's start or a seek, or its dead letter was discarded"
-    return JobReport(*position, "finished", note=note)
+    return report_job(queue, offset, now_ms)
+
+
+def report_job(queue: Queue, offset: int, now_ms: float) -> JobReport:
+    """Return the state of a job that is unfinished, or whose record the log has."""
+    core = queue.core
+    position = (queue.partition, offset)
+    if (run := core.run_at(offset)) is not None:
+        return _report(queue, run, offset, now_ms)
+    cancel = core.cancels.kind_at(offset)
+    if cancel is CancelKind.FINISHED:
+        return JobReport(*position, "finished", note="it was cancelled")
+    if cancel is CancelKind.REJECTED:
+        return JobReport(*position, "dying", 0, reason=queue.letters.reason(offset), note=CANCELLED_AHEAD)
+    if offset < core.next_offset:
+        ends = "dropped, " * bool(core.dropped_count) + "cancelled, " * bool(core.cancelled_count)
+        note = f"it was accepted, {ends}skipped by the group's start or a seek, or its dead letter was discarded"
+        return JobReport(*position, "finished", note=note)
+    if queue.settings.committed_only and offset >= queue.replica.log.last_stable_offset:
+        return JobReport(*position, "waiting", 0, note="it is in or behind a transaction that is still open")
+    return JobReport(*position, "waiting", 0, note=_obstacle(queue, offset))
 
 
 def _report(queue: Queue, run: OffsetRun, offset: int, now_ms: float) -> JobReport:
@@ -95,6 +107,8 @@ def _report(queue: Queue, run: OffsetRun, offset: int, now_ms: float) -> JobRepo
         note = queue.letter_writer.obstacle
     elif is_waiting:
         note = _obstacle(queue, offset)
+    elif offset in queue.core.cancels.requested:
+        note = "it is cancelled, and gets no further delivery"
     return JobReport(
         queue.partition,
         offset,

@@ -6,7 +6,6 @@ from typing import Final
 
 from broker.groups.share.coordinator import NAME_SHOWN_MAX
 from broker.health.conditions import Condition, Finding
-from broker.shares.partition import BLOCKED
 from broker.shares.queue import Queue
 from metadata.broker_reports import QueueTrouble
 
@@ -46,13 +45,13 @@ def troubles_of(queues: Collection[Queue], wall_ms: int) -> list[QueueTrouble]:
 
 
 def is_full_of_blocked(queue: Queue) -> bool:
-    """Return whether later jobs wait because the partition is at a limit, with many blocked jobs.
+    """Return whether later jobs wait because the partition is at a limit, with many blocked or uncounted delayed jobs.
 
     A few free slots still count as full, because a busy key frees a slot with each job that it finishes.
     """
     core = queue.core
     limit = queue.core.limits.unfinished_max
-    is_full = 2 * core.counts[BLOCKED] >= limit and 10 * core.free_count() <= limit
+    is_full = 2 * core.limits.waiting_count(core.backlog()) >= limit and 10 * core.free_count() <= limit
     return is_full and core.next_offset < queue.replica.high_watermark and not queue.settings.is_paused
 
 
@@ -62,7 +61,7 @@ def blocked_findings(queues: Collection[Queue], now_ms: float) -> list[Finding]:
         if now_ms - queue.blocked_since_ms >= BLOCKED_SHOWN_AFTER_MS:
             name = queue.group_id[:NAME_SHOWN_MAX]
             text = (
-                f"jobs of queue {name!r} that wait for their key have held up other keys for over "
+                f"jobs of queue {name!r} that wait for {queue.awaited} have held up other jobs for over "
                 f"{BLOCKED_SHOWN_AFTER_MS // 60_000} min, because {queue.name} has {queue.describe_limit()}: "
                 f"`kraft group jobs {shlex.quote(name)}` shows the jobs in their way"
             )

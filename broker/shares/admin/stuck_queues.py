@@ -15,7 +15,7 @@ from broker.node_context import NodeContext
 from broker.replication.short_disks import ShortDisks
 from broker.shares.admin.queue_health import is_full_of_blocked
 from broker.shares.deliveries import Outcome
-from broker.shares.partition import ACQUIRED, DELAYED
+from broker.shares.offset_runs import ACQUIRED, DELAYED
 from broker.shares.queue import Queue
 from broker.steps import Pace
 from metadata.group_configs import SHARE_LOCKS_MAX, SHARE_UNFINISHED_MAX
@@ -92,12 +92,12 @@ def _refusing_ids(queue: Queue, disks: ShortDisks, image: Image) -> list[int]:
 
 
 def _lacks_slots(queue: Queue) -> bool:
-    """Whether later jobs wait for a slot. With a limit of 1 that is wanted, and blocked jobs have their own finding."""
+    """Whether later jobs wait for a slot. With a limit of 1 that is wanted. Uncounted jobs have another finding."""
     core = queue.core
     has_later_jobs = core.next_offset < queue.replica.high_watermark
     if not has_later_jobs or core.limits.unfinished_max == 1:
         return False
-    return core.free_count() <= 0 and not is_full_of_blocked(queue)
+    return core.free_count() <= 0 and not core.limits.frees_delayed and not is_full_of_blocked(queue)
 
 
 def _given_back_count(queue: Queue) -> int:
@@ -118,7 +118,9 @@ def _space_finding(queue: Queue, refusing_ids: list[int], disks: ShortDisks) -> 
 
 def _slots_finding(queue: Queue) -> Finding:
     name = shlex.quote(queue.group_id[:NAME_SHOWN_MAX])
-    step = "change the jobs so that they enqueue themselves again with a delay and end, which frees their slots"
+    step = "raise the cluster's metadata version, so that such jobs hold no slots"
+    if queue.settings.has_own_lock_limit:
+        step = f"remove the setting {SHARE_LOCKS_MAX}, without which such jobs hold no slots"
     if queue.settings.unfinished_max < SHARE_UNFINISHED_MAX:
         step = f"run `kraft group config {name} -c {SHARE_LOCKS_MAX}={SHARE_UNFINISHED_MAX}`, or {step}"
     return Finding(

@@ -142,7 +142,7 @@ class Routes:
     def cancel_share_group_job(self, group: str, body: api_types.ChosenJob) -> Call[None]:
         """Cancel a delayed or waiting job, which becomes a dead letter.
 
-        The dead letter names the client, and can be retried.
+        The dead letter names the client, and can be retried. It is written when the queue has reached the job.
         """
         return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/jobs:cancel", body=body, shapes=())
 
@@ -157,6 +157,16 @@ class Routes:
             body=body,
             is_repeatable=False,
             shapes=("cancelled_count running_count unreached_count",),
+        )
+
+    @route
+    def cancel_share_group_ref(self, group: str, body: api_types.CancelRefRequest) -> Call[api_types.CancelRefResponse]:
+        """Cancel the job that a reference names, without a dead letter.
+
+        A scheduled job also needs the permission to write to its topic.
+        """
+        return build(
+            f"POST /v3/clusters/-/share-groups/{segment(group)}/jobs:cancel-ref", body=body, shapes=("result job",)
         )
 
     @route
@@ -1089,6 +1099,15 @@ class Routes:
     def get_share_group(self, group: str) -> Call[api_types.ShareGroupData]:
         """Show a share group's jobs by state, and its settings."""
         return build(f"GET /v3/clusters/-/share-groups/{segment(group)}", shapes=("kind metadata cluster_id",))
+
+    @route
+    def get_share_group_job_state(self, group: str, *, ref: str) -> Call[api_types.JobStateData]:
+        """Show the state of the job that a reference names."""
+        return build(
+            f"GET /v3/clusters/-/share-groups/{segment(group)}/jobs:state",
+            {"ref": ref},
+            shapes=("state topic_name partition_id",),
+        )
 
     @route
     def get_subject_config(

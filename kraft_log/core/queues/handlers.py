@@ -91,7 +91,7 @@ class FunctionHandler:
         def interrupt() -> None:
             nonlocal is_interrupted
             is_interrupted = True
-            if not self._runtime.can_await:
+            if not (self._runtime.can_await or job.is_cancelled):
                 log.warning(
                     "%s: its handler runs in a thread, which can't be stopped, so it keeps running", job_name(job)
                 )
@@ -152,7 +152,8 @@ async def await_function(awaitable: Awaitable[object], job: Job, is_interrupted:
             result = await result
     except BaseException as error:  # noqa: BLE001 - as in `call_function`
         if is_interrupted() and not isinstance(error, Exception):
-            return JobOutcome("release", "it was cancelled")  # the worker has logged why, and chooses the real verdict
+            # The worker has logged why, and chooses the real verdict.
+            return GIVE_BACK if job.is_cancelled else JobOutcome("release", "it was cancelled")
         return verdict_after(error, job)
     return _verdict_for(result)
 
@@ -188,6 +189,8 @@ def _leniency(error: BaseException) -> int:
 
 def verdict_after(raised: BaseException, job: Job) -> JobOutcome:
     """Return the verdict on a job whose function has raised an exception, and log it unless it is a planned retry."""
+    if job.is_cancelled:
+        return GIVE_BACK  # the function has given up as it was asked to, and the cluster finishes the job
     error = deciding_error(raised)
     text = ""
     with contextlib.suppress(Exception):  # its `__str__` is the application's, and the job needs a verdict in any case

@@ -57,6 +57,7 @@ class _Acknowledged(Struct):
     """The part of an answer that the worker needs. Parsing the successes too would take longer than a short job."""
 
     failures: list[_Failure]
+    cancelled: list[str] = []
 
 
 _decode_acknowledged: Final = msgspec.json.Decoder(_Acknowledged).decode
@@ -238,11 +239,14 @@ class JobLocks:
         call = CALLS.acknowledge_share_group_records(self._group, request)
         try:
             answer = await self._session.request(call, retry=False, patient=False, timeout_s=attempt_s)
-            failures = {failure.receipt: failure for failure in _decode_acknowledged(answer.body).failures}
+            acknowledged = _decode_acknowledged(answer.body)
         except Exception as error:  # noqa: BLE001 - the worker raises it, unless it may pass
             await self._on_failed_request(error, named)
             return
         self.note_success()
+        failures = {failure.receipt: failure for failure in acknowledged.failures}
+        for receipt in acknowledged.cancelled:  # before the renewal is noted, which lets the job start
+            self._on_cancelled(receipt)
         renewed = set(request["renew"])
         settled = []
         for held in named:
@@ -285,6 +289,15 @@ class JobLocks:
             held.is_troubled = True
             if is_final or (monotonic() > self.answered_s + held.lock_s + extra_s and not self._outlasts_outages):
                 self._lose(held, str(error))
+
+    def _on_cancelled(self, receipt: str) -> None:
+        """Mark a job as cancelled, and interrupt it if it is running. Its lock is renewed until it has ended (Q9)."""
+        held = self._jobs.get(receipt)
+        if held is not None and not held.job.is_cancelled:
+            held.job.is_cancelled = True
+            if held.is_running and held.interrupt is not None:
+                log.warning("%s is cancelled while it runs, and gets no further delivery", job_name(held.job))
+                held.interrupt()
 
     def _lose(self, held: HeldJob, reason: str) -> None:
         """Mark a job's lock as lost, log the reason, and interrupt the job if it is running."""

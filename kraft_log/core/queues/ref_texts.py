@@ -15,13 +15,14 @@ from hashlib import blake2b
 from typing import Final, NamedTuple
 
 DIGEST_BYTES: Final = 8
-REF_LENGTH_MAX: Final = 350
 SHOWN_MAX: Final = 100
+SCHEDULE_ID: Final = re.compile("[0-9a-f]{32}")
+"""The form of a random id, and of the id that a node derives from a deduplication id."""
 
 _FORMS: Final = re.compile(
     r"(?P<topic>[a-zA-Z0-9._-]{1,249}):(?:"
     r"(?P<partition>[0-9]{1,9}):(?P<offset>[0-9]{1,18}):(?P<digest>[0-9a-f]{16})"
-    r"|due:(?P<due_ms>[0-9]{1,15}):(?P<schedule_id>[0-9a-f]{32})"
+    rf"|due:(?P<due_ms>[0-9]{{1,15}}):(?P<schedule_id>{SCHEDULE_ID.pattern})"
     r"|unknown:[0-9a-f]{16}"
     r"|(?P<outbox>outbox):.+)"
 )
@@ -60,9 +61,11 @@ def scheduled_ref(topic: str, due_ms: int, schedule_id: str) -> str:
 
 def parse_ref(ref: str) -> WrittenJob | ScheduledJob | UnplacedJob:
     """Return what a reference names. Raises ValueError for any other text, and for the reference of an outbox."""
-    found = _FORMS.fullmatch(ref)
+    found = _FORMS.fullmatch(ref) if isinstance(ref, str) else None
     if found is None:
-        raise ValueError(f"{ref[:SHOWN_MAX]!r} is not the reference of a job: pass the `ref` that enqueue has returned")
+        raise ValueError(
+            f"{str(ref)[:SHOWN_MAX]!r} is not the reference of a job: pass the `ref` that enqueue has returned"
+        )
     if found["outbox"]:
         raise ValueError(f"{ref[:SHOWN_MAX]!r} names a job of an outbox, and only that outbox knows its place: ask it")
     if found["digest"]:

@@ -16,10 +16,11 @@ from kraft_log.core.parts import Parts
 from kraft_log.core.protocol.full_disks import failing_on_full_disk, lacks_space, spare_delivery
 from kraft_log.core.queues.finished_jobs import WORKER_HEADERS
 from kraft_log.core.queues.handlers import job_name
+from kraft_log.core.queues.ref_texts import scheduled_ref, written_ref
 from kraft_log.core.queues.refusal_wait import RefusalWait
 from kraft_log.core.tasks.task_calls import cancelled_waits, running_job
 from kraft_log.errors import Unavailable
-from kraft_log.records import Job, Message
+from kraft_log.records import Job, Message, Receipt, Schedule, to_bytes
 
 POLL_INTERVAL_S: Final = 0.1
 """How often a waiting send looks whether its job must end."""
@@ -33,18 +34,25 @@ class Client(Protocol):
     @property
     def _parts(self) -> Parts: ...
 
-    def send(self, topic: str, value: object) -> object: ...
+    def send(self, topic: str, value: object) -> Receipt: ...
 
 
-def send_call(client: Client, topic: str, message: Message) -> None:
-    """Store a task's record. Inside a job, send it once more as a worker if a full disk refuses it."""
+def send_call(client: Client, topic: str, message: Message) -> str:
+    """Store a task's record, and return its reference. Inside a job, send it again as a worker if a disk refuses it."""
     try:
-        client.send(topic, message)
+        receipt = client.send(topic, message)
     except Unavailable as error:
         if error.status != 507 or running_job.get() is None:
             raise
         # A topic that has used up its share of a disk has space left for jobs, so that its queue can drain.
-        client.send(topic, structs.replace(message, headers={**(message.headers or {}), **WORKER_HEADERS}))
+        receipt = client.send(topic, structs.replace(message, headers={**(message.headers or {}), **WORKER_HEADERS}))
+    return written_ref(topic, receipt.partition, receipt.offset, to_bytes(message.value))
+
+
+def ref_of(schedule: Schedule) -> str:
+    """Return the reference of the job that this schedule will write."""
+    due_ms = round(schedule.due.timestamp() * 1000)
+    return scheduled_ref(schedule.topic, due_ms, schedule.id)
 
 
 def retry_for_space(client: Client, store: Callable[[], T]) -> T:

@@ -14,7 +14,8 @@ from broker.shares.budget import AcquireBudget
 from broker.shares.job_batch import JobBatch
 from broker.shares.job_finder import NO_JOBS, JobFinder
 from broker.shares.key_order import KeyOrder
-from broker.shares.partition import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, Limits, SharePartition
+from broker.shares.offset_runs import ACQUIRED, AVAILABLE, BLOCKED, DELAYED
+from broker.shares.partition import Limits, SharePartition
 from wire.errors import RefusedError
 from wire.record_batch import build_batch, iterate_batches
 

@@ -8,7 +8,8 @@ import pytest
 
 from broker.coordination.versioned import decode_versioned, encode_versioned
 from broker.groups.share.state import RecordState, ShareState, StoredRange, Verdict
-from broker.shares.partition import LOST_DELIVERIES_MAX, JobCount, Limits, Lock, SharePartition
+from broker.shares.offset_runs import Lock
+from broker.shares.partition import LOST_DELIVERIES_MAX, JobCount, Limits, SharePartition
 
 AVAILABLE, ACQUIRED, DELAYED, REJECTED, EXHAUSTED, BLOCKED = RecordState
 WALL_MS = 1_800_000_000_000
@@ -32,12 +33,15 @@ class Walk:
         self.draw = draw = random.Random(seed)
         delays_ms = draw.choice([(), (30,), (0, 20, 200)])
         self.limits = Limits(draw.choice([1, 2, 5]), draw.choice([1, 7, 60]), delays_ms, draw.random() < 0.7)
+        if draw.random() < 0.5:
+            self.limits = self.limits._replace(look_ahead_max=draw.choice([3, 100]), frees_delayed=True)
         self.now_ms, self.next_offset = 0, draw.choice([0, 1000])
         self.core = SharePartition(ShareState(epoch=1, next_offset=self.next_offset), self.limits, 0)
         self.jobs: dict[int, Job] = {}
         self.locks: list[Lock] = []
         self.ends = {"dead": 0, "dropped": 0, "expired": 0}
-        self.expired_min = 0
+        self.expired_min = self.cancelled_count = self.lettered_count = 0
+        self.requested, self.ahead = set(), {}
         self.ordinary, self.lost = Counter(), Counter()
 
     def span(self):
@@ -47,7 +51,11 @@ class Walk:
     def acquire(self):
         available = sorted(offset for offset, job in self.jobs.items() if job.state is AVAILABLE)
         span = self.core.next_span()
-        if not available and len(self.jobs) >= self.limits.unfinished_max:
+        counts = Counter(job.state for job in self.jobs.values())
+        taken = len(self.jobs) - len(available) - min(counts[DELAYED], self.limits.look_ahead_max)
+        if available and (self.limits.frees_delayed or self.jobs[available[0]].count):
+            taken = counts[ACQUIRED] * self.limits.frees_delayed
+        if taken >= self.limits.unfinished_max:
             assert span is None
             return
         assert span.first == (available or [self.next_offset])[0]
@@ -60,7 +68,8 @@ class Walk:
         for first, last in (span.first, (span.first + end) // 2), ((span.first + end) // 2, end):  # two batches
             if first < last:
                 self.core.acquire(first, last, lock)
-        self.next_offset = max(self.next_offset, end)
+        assert self.ahead.keys().isdisjoint(range(span.first, span.end))
+        self.reach(end)
         if self.draw.random() < 0.1:
             self.core.give_back(span.first, end, lock)
             self.jobs |= {offset: self.jobs.get(offset, Job()) for offset in range(span.first, end)}
@@ -73,9 +82,38 @@ class Walk:
                 ACQUIRED, job.count + 1, lock, self.now_ms + lock.duration_ms, locked_ms=self.now_ms
             )
 
+    def reach(self, end):
+        self.next_offset = max(self.next_offset, end)
+        self.ahead = {offset: is_letter for offset, is_letter in self.ahead.items() if offset >= self.next_offset}
+        while self.next_offset in self.ahead:
+            if self.ahead.pop(self.next_offset):
+                self.jobs[self.next_offset] = Job(REJECTED)
+            self.next_offset += 1
+
+    def cancel(self):
+        offset = self.draw.choice([*self.jobs, self.next_offset, self.next_offset + self.draw.randint(1, 12)])
+        job = self.jobs.get(offset)
+        if offset in self.ahead or offset in self.requested or (job and job.state >= REJECTED):
+            return
+        if job is None:
+            is_letter = self.ahead[offset] = self.limits.has_dead_letters and self.draw.random() < 0.3
+            (self.core.reject_ahead if is_letter else self.core.withdraw)(offset)
+            self.cancelled_count += not is_letter
+            self.lettered_count += is_letter
+            self.reach(self.next_offset)
+            return
+        self.core.withdraw(offset)
+        self.requested.add(offset)
+        if not job.lock:
+            self.judge(offset, Verdict.GIVE_BACK)
+
     def judge(self, offset, verdict, delay_ms=None):
         job, delays_ms = self.jobs[offset], self.limits.delays_ms or (0,)
-        if verdict is Verdict.ACCEPT:
+        if offset in self.requested and verdict is not Verdict.RENEW:
+            self.requested.remove(offset)
+            self.cancelled_count += verdict is not Verdict.ACCEPT
+            del self.jobs[offset]
+        elif verdict is Verdict.ACCEPT:
             del self.jobs[offset]
         elif verdict is Verdict.RENEW:
             job.due_ms, job.is_stored = self.now_ms + job.lock.duration_ms, job.lock.member_id is None
@@ -148,9 +186,10 @@ class Walk:
         self.jobs = {offset: job for offset, job in self.jobs.items() if offset not in gone}
         new_jobs = JobCount(*sorted(self.draw.randint(0, max(0, end - self.next_offset)) for _ in range(2)))
         self.core.pass_over(first, end, new_jobs, 7)
-        self.ends["expired"] += len(gone) + new_jobs.at_most
-        self.expired_min += len(gone) + new_jobs.at_least
-        self.next_offset = max(self.next_offset, end)
+        cancelled_count = sum(offset < end and not is_letter for offset, is_letter in self.ahead.items())
+        self.ends["expired"] += len(gone) + max(0, new_jobs.at_most - cancelled_count)
+        self.expired_min += len(gone) + max(0, new_jobs.at_least - cancelled_count)
+        self.reach(end)
 
     def copy_dead_letters(self):
         dying = {offset: (job.count, job.state) for offset, job in self.jobs.items() if job.state >= REJECTED}
@@ -174,9 +213,9 @@ class Walk:
         )
         self.core = SharePartition(state, self.limits, self.now_ms, WALL_MS + passed_ms)
         self.ordinary, self.lost = Counter(), Counter()
-        for offset, job in self.jobs.items():
+        for offset, job in list(self.jobs.items()):
             if job.state is ACQUIRED and not job.is_stored:
-                self.jobs[offset] = Job(count=job.count - 1)
+                self.judge(offset, Verdict.GIVE_BACK)
             elif job.lock:
                 job.lock = job.lock._replace(renews_first=False)
                 job.due_ms, job.locked_ms = self.now_ms + job.lock.duration_ms, self.now_ms
@@ -194,7 +233,10 @@ class Walk:
         assert core.longest_run_ms(self.now_ms) == max(runs_ms, default=None)
         assert found == sorted(self.jobs.items())
         assert core.counts == [sum(job.state is state for job in self.jobs.values()) for state in RecordState]
-        assert self.limits.unfinished_max >= len(self.jobs) == core.unfinished_count >= len(core._runs)
+        assert (core.cancelled_count, set(core.cancels.requested)) == (self.cancelled_count, self.requested)
+        assert core.counts[ACQUIRED] <= self.limits.unfinished_max
+        assert self.limits.unfinished_max + self.limits.look_ahead_max + self.lettered_count >= len(self.jobs)
+        assert len(self.jobs) == core.unfinished_count >= len(core._runs)
         assert (core.start_offset, core.next_offset) == (min(self.jobs, default=self.next_offset), self.next_offset)
         assert {"dead": core.dead_count, "dropped": core.dropped_count, "expired": core.expired_count} == self.ends
         assert core.expired_count_min == self.expired_min
@@ -209,6 +251,7 @@ EVENTS = {
     Walk.send_receipts: 5,
     Walk.wait: 3,
     Walk.copy_dead_letters: 2,
+    Walk.cancel: 1.5,
     Walk.close_session: 0.5,
     Walk.lose_records: 0.5,
     Walk.change_leader: 0.5,

@@ -14,6 +14,7 @@ from broker.coordination.versioned import version_of
 from broker.groups.context import GroupContext
 from broker.groups.kinds import read_kind_record
 from broker.groups.share import coordinator as coordinator_module
+from broker.groups.share import range_pages, updates
 from broker.groups.share.coordinator import ShareCoordinator
 from broker.groups.share.group import ShareGroup
 from broker.groups.share.state import (
@@ -29,7 +30,8 @@ from broker.groups.share.updates import size_bytes
 from broker.shares import letter_book
 from broker.shares.letter_book import LetterBook
 from broker.shares.next_write import NextWrite
-from broker.shares.partition import AVAILABLE, DELAYED, JobCount, Limits, SharePartition
+from broker.shares.offset_runs import AVAILABLE, DELAYED
+from broker.shares.partition import JobCount, Limits, SharePartition
 from wire.errors import ErrorCode, RefusedError
 
 TOPIC_ID = UUID(int=1)
@@ -133,6 +135,13 @@ class Walk:
         self.now_ms, self.wall_ms = self.now_ms + passed_ms, self.wall_ms + passed_ms
         self.core.expire(self.now_ms)
 
+    def cancel(self):
+        offset = self.draw.randint(self.core.start_offset, self.core.next_offset + 9)
+        run = self.core.run_at(offset)
+        is_unfinished = offset >= self.core.next_offset if run is None else run.state <= DELAYED
+        if is_unfinished and self.core.cancels.kind_at(offset) is None:
+            self.core.withdraw(offset)
+
     def set_clock(self):
         self.wall_ms += self.draw.choice([-60_000, 60_000])
         self.write()  # a second jump could undo the first
@@ -229,6 +238,7 @@ EVENTS = {
     Walk.settle: 25,
     Walk.write: 35,
     Walk.wait: 4,
+    Walk.cancel: 4,
     Walk.handle_letters: 4,
     Walk.repeat_write: 4,
     Walk.compact: 2,
@@ -246,7 +256,9 @@ EVENTS = {
 def test_the_coordinator_has_and_loads_exactly_what_the_leader_had(count, monkeypatch):
     monkeypatch.setattr(letter_book, "STORED_REASONS_BYTES_MAX", 500)
     seen = Counter()
-    for _ in range(count):
+    monkeypatch.setattr(range_pages, "PAGE_RANGES", 4)
+    for index in range(count):
+        monkeypatch.setattr(updates, "LISTED_RANGES_MAX", 10 if index % 2 else 1_000)
         walk = Walk(random.getrandbits(32))
         for event in walk.draw.choices([*EVENTS], [*EVENTS.values()], k=600):
             event(walk)

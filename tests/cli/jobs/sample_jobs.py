@@ -39,6 +39,8 @@ def must_wait(job):
 def blocking(job):
     begin(job)
     while must_wait(job):
+        if job.is_cancelled:
+            raise InterruptedError
         time.sleep(0.02)  # sleeps: the test only creates a file
     note("done", job)
 

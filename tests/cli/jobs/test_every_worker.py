@@ -15,6 +15,7 @@ from broker.shares import leader as share_leader
 from broker.shares.calls import Acquisition
 from broker.shares.leader import ShareLeader
 from cli.jobs.worker_pool import ECHO_S
+from kraft_log.core.queues.ref_texts import written_ref
 from tests.api.http.harness.queues import HttpQueue, deliveries
 from tests.api.http.harness.real_groups import group_cluster
 from tests.cli.jobs.workers import KINDS, PASSWORD, ended, lines, reasons, said, work, worker_of
@@ -72,6 +73,20 @@ async def test_the_end_of_a_job_decides_and_drain_waits_for_every_retry(nodes, k
     letters = (await queue.api("GET", f"{queue.path}/dead-letters")).body["letters"]
     (traceback,) = (letter["traceback"] for letter in letters if letter["job_offset"] == 3)
     assert traceback is None if kind == "command" else traceback.endswith("OSError: no login with ***\n")
+
+
+@for_kinds()
+async def test_a_cancelled_job_is_ended_and_the_next_job_runs(nodes, worker, log):
+    queue = await HttpQueue(nodes).create("hold", "fine", share_record_lock_duration_ms=1500, share_retry_delays_ms=0)
+    async with worker(queue, drain=True) as process:
+        await until(log)
+        body = {"ref": written_ref(queue.name, 0, 0, b"hold")}
+        assert (await nodes("POST", f"{queue.path}/jobs:cancel-ref", json=body)).body["result"] == "requested"
+        errors = await ended(process)
+    assert log() == ["begin hold 1", "begin fine 1", "done fine 1"]
+    assert "is cancelled while it runs" in errors
+    assert "Traceback" not in errors
+    await queue.described(lag=0, cancelled_count=1, dead_count=0)
 
 
 @for_kinds()

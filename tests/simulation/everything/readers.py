@@ -302,4 +302,6 @@ class Jobs:
         if verdict is Verdict.ACCEPT:
             self._ledger.received[QUEUE].add(self._values[delivery])
 
+    def on_first_renewal(self, *_: object) -> None: ...
+
     def on_success(self, *_: object) -> None: ...

@@ -68,6 +68,9 @@ class Ledger:
         if is_committed is False or (is_final and not is_committed):
             raise ViolationError("Q4", f"{job.deliveries[0]} is a record of a transaction that has not committed")
 
+    def on_first_renewal(self, key: Key, offsets: range, sent_s: float) -> None:
+        """Note that the renewal has succeeded after which Kraft's worker begins these jobs."""
+
     def on_sent(self, delivery: Delivery, verdict: Verdict) -> None:
         self._jobs[delivery[:2]].sent[verdict] += 1
 

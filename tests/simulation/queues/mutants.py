@@ -10,6 +10,7 @@ from msgspec import structs
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import RecordState, ShareState, Verdict
 from broker.shares import context, letter_writer, queue
+from broker.shares.cancels import Cancels
 from broker.shares.job_log import JobLog
 from broker.shares.key_order import KeyOrder
 from broker.shares.partition import Form, SharePartition
@@ -18,7 +19,14 @@ from broker.shares.retention import finished_jobs, needs
 from broker.shares.state_writer import StateWriter
 from logstore.log.log_state import LogState
 from logstore.segments.segment import Segment
-from tests.simulation.harness.kinds import EXPIRING_QUEUES, ORDERED_QUEUES, QUEUES, THROTTLED_QUEUES, TRIMMED_QUEUES
+from tests.simulation.harness.kinds import (
+    CANCELLED_JOBS,
+    EXPIRING_QUEUES,
+    ORDERED_QUEUES,
+    QUEUES,
+    THROTTLED_QUEUES,
+    TRIMMED_QUEUES,
+)
 from tests.simulation.harness.mutant import Mutants
 from wire.errors import RefusedError
 
@@ -166,6 +174,12 @@ def retries_lose_their_position() -> Iterator[None]:
             core._unblock(core.order.remove(run.first, run.end))
 
     with patch.object(SharePartition, "_release", release_and_free):
+        yield
+
+
+@mutant("cancels are not stored", "Q2", kind=CANCELLED_JOBS)
+def cancels_stay_in_memory() -> Iterator[None]:
+    with patch.object(Cancels, "stored", lambda *_, **__: []):
         yield
 
 

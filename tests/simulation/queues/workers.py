@@ -9,7 +9,7 @@ from broker.calls.messages import BrokerCall
 from broker.errors import OutcomeUnknownError
 from broker.groups.host import OFFSETS_TOPIC
 from broker.groups.share.state import SharedPartition, Verdict
-from broker.shares.calls import AcquiredJobs, AcquireJobs, AwaitJobs, SettleJobs, Settlement
+from broker.shares.calls import CANCEL_REQUESTED, AcquiredJobs, AcquireJobs, AwaitJobs, SettleJobs, Settlement
 from broker.transactions.transaction import TransactionPartition
 from tests.simulation.harness.clients.clients import Client
 from tests.simulation.harness.machines.cluster import SimulatedCluster
@@ -223,6 +223,7 @@ class HttpWorker(Worker):
         failures = await self._call(SettleJobs(GROUP, settlements, None))
         if (topic := self.cluster.watch.image.topics.get(partition.topic_id)) is None:
             return None
+        failures = failures and [one for one in failures if one.code != CANCEL_REQUESTED]
         if failures is None or failures:
             self._leader_id = self.leader_of(partition.partition, topic.name)
         failed = range(len(held)) if failures is None else [one.settlement for one in failures]
@@ -236,6 +237,9 @@ class RenewingWorker(HttpWorker):
 
     async def _may_start(self, jobs: AcquiredJobs) -> bool:
         renewals = [Settlement(jobs.partition, jobs.lock_id, Verdict.RENEW, first, end) for first, end, _ in jobs.spans]
+        sent_s = self.cluster.loop.time()
         is_renewed = await self._call(SettleJobs(GROUP, renewals, None)) == []
+        for first, end, _ in jobs.spans if is_renewed else ():
+            self._ledger.on_first_renewal(tuple(jobs.partition), range(first, end), sent_s)
         self._ledger.counts["first renewals" if is_renewed else "failed first renewals"] += 1
         return is_renewed

@@ -20,6 +20,8 @@ const RUN_AT_ONCE = 1000;
 const RECORDS_AT_ONCE = 4;
 const RECORD_FRESH_MS = 60_000;
 const KINDS = { running: "good", delayed: "warning", dying: "bad", dead: "bad" };
+const REF = /^[\w.-]+:(\d+:\d+|due:\d+|unknown):[0-9a-f]{16,32}$/;
+const UNFINISHED = ["scheduled", "waiting", "running", "delayed"];
 
 export const jobName = (topic, partition, offset) => `${topic}-${partition} at ${offset}`;
 /** A link to the record of a job. */
@@ -130,10 +132,7 @@ export function createJobs(group, onChange) {
   const remarks = element("div");
   const recordCell = createRecordCells();
   let deliveriesMax = null;
-  let listed = [];
-  const isListed = ({ topic_name, partition_id, offset }) =>
-    listed.some((job) => job.topic_name === topic_name && job.partition_id === partition_id && job.offset === offset);
-  const open = (job) => openJob(group, job, { deliveries_max: deliveriesMax, isListed: isListed(job), onChange });
+  const open = (job) => openJob(group, job, { deliveries_max: deliveriesMax, onChange });
   const finder = createFinder(group, open);
   const waitText = (job) =>
     typeof job.blocked_by_offset === "number" ? `blocked by ${job.blocked_by_offset}` : timeText(job);
@@ -186,7 +185,6 @@ export function createJobs(group, onChange) {
         { signal },
       );
       deliveriesMax = deliveries_max;
-      listed = jobs;
       table.setRows(jobs);
       show(
         remarks,
@@ -205,7 +203,7 @@ export function createJobs(group, onChange) {
 }
 
 /** Shows a job. An action names the delivery count that the dialog shows, so it leaves alone a job that has run since. */
-async function openJob(group, job, { deliveries_max, isListed, onChange }) {
+async function openJob(group, job, { deliveries_max, onChange }) {
   const position = [job.topic_name, job.partition_id, job.offset];
   const record = element("div", { class: "pane" });
   readBeginning(...position).then(
@@ -240,9 +238,7 @@ async function openJob(group, job, { deliveries_max, isListed, onChange }) {
         return "The job is cancelled.";
       },
     });
-  // Only a job that the queue has reached can be cancelled. A search by offset finds the others too.
-  const isReached = isListed || job.delivery_count > 0 || blocker !== false;
-  const canCancel = job.state === "delayed" || (job.state === "waiting" && isReached);
+  const canCancel = job.state === "delayed" || job.state === "waiting";
   const actions = job.dead_letter
     ? letterActions(group, job.dead_letter)
     : {
@@ -301,11 +297,28 @@ function runAllNow(group) {
   });
 }
 
+function cancelRef(group, ref) {
+  const effect = "The job is finished without a dead letter, so you can't retry it. A running job is asked to end.";
+  return openForm({
+    title: "Cancel the job",
+    action: "Cancel it",
+    dismissal: "Keep it",
+    isDangerous: true,
+    fields: element("p", {}, effect),
+    async submit() {
+      const { result } = await call("cancelKraftShareGroupRef", { group }, { body: { ref } });
+      if (result === "requested") return "The job is running. Its worker is asked to end it.";
+      if (result !== "cancelled") throw new Error(`Nothing was cancelled, because the job's state is ${result}.`);
+      return "The job is cancelled.";
+    },
+  });
+}
+
 function createFinder(group, open) {
   const input = (label, width, more) =>
     element("input", { placeholder: label, "aria-label": label, style: { width, maxWidth: "100%" }, ...more });
   const number = (label) => input(label, "110px", { type: "number", min: "0", oninput: () => (key.value = "") });
-  const key = input("Task id or key", "330px", {
+  const key = input("Reference, task id or key", "330px", {
     type: "search",
     oninput: () => (partition.value = offset.value = ""),
   });
@@ -364,9 +377,31 @@ function createFinder(group, open) {
     );
   }
 
+  /** Shows the job that a reference names. It is cancelled by that reference, and so gets no dead letter. */
+  async function findRef(ref, signal) {
+    const job = await call("getKraftShareGroupJobState", { group, ref }, { signal });
+    const facts = [job.delivery_count > 0 && `delivered ${counted(job.delivery_count, "time")}`, job.reason, job.note];
+    const onclick = () =>
+      cancelRef(group, ref)
+        .then(() => findRef(ref, signal))
+        .catch((error) => signal.aborted || show(outcome, errorNotice(error)));
+    const canCancel = UNFINISHED.includes(job.state) && !job.is_cancelled;
+    show(
+      outcome,
+      line(
+        job.offset === null ? job.topic_name : jobLink(job.topic_name, job.partition_id, job.offset),
+        " ",
+        badge(job.state, KINDS[job.state]),
+        ` ${facts.filter(Boolean).join(" · ")} `,
+        canCancel && element("button", { type: "button", onclick }, "Cancel the job…"),
+      ),
+    );
+  }
+
   async function find(signal) {
+    if (REF.test(key.value.trim())) return findRef(key.value.trim(), signal);
     if (key.value.trim()) return findKey(key.value.trim(), signal);
-    if (!offset.value) return show(outcome, notice("", "Enter a task's id, a key or an offset."));
+    if (!offset.value) return show(outcome, notice("", "Enter a job's reference, a task's id, a key or an offset."));
     open(
       (await stateAt({ topic: topic.value || null, partition: partition.value || null, offset: offset.value }, signal))
         .jobs[0],

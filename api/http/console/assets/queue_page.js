@@ -209,6 +209,7 @@ function queueTiles(queue, scheduled) {
     ["Scheduled", scheduled, "Records that become jobs at their time, such as tasks with a countdown"],
     ["Dead letters", count(queue.dead_count), "Jobs that failed for good, and wait to be retried or discarded"],
     ["Dropped", count(queue.dropped_count), "Jobs that failed for good without a dead letter"],
+    queue.cancelled_count > 0 && ["Cancelled", count(queue.cancelled_count), "Jobs that were cancelled by reference"],
     [
       "Expired",
       (queue.expired_count_min < queue.expired_count ? "up to " : "") + count(queue.expired_count),

@@ -47,6 +47,7 @@ has moved before one can look; and the nodes know no store."""
 REFUSED["restoreKraftSchedules"] = 400  # its body comes from a checkpoint, so the document has no example of it
 REFUSED["produceKraftBundle"] = 415  # its body is MessagePack, so the document has no example of it
 REFUSED["resumeConsumerInstance"] = 400  # its query comes from an earlier answer
+REFUSED["getKraftShareGroupJobState"] = 400  # its query comes from `enqueue`
 REFUSED["cancelKraftShareGroupJob"] = 409  # its job comes from a list of jobs
 REFUSED["cancelKraftShareGroupKey"] = 409  # the queue is not ordered
 EXAMPLES = 12

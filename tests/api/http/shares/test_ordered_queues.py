@@ -11,7 +11,7 @@ from broker.shares import limits
 from broker.shares.admin import queue_health
 from broker.shares.context import ShareContext
 from cli.jobs import job_actions as commands
-from tests.api.http.harness.queues import HttpQueue, deliveries, run_command, values
+from tests.api.http.harness.queues import HttpQueue, deliveries, retry, run_command, values
 from tests.api.http.harness.real_groups import group_cluster
 from tests.waiting import until
 
@@ -332,16 +332,17 @@ async def test_a_refused_cancel_says_why_and_changes_nothing(nodes):
     for verdict, job in ("accept", done), ("reject", dead), ("release", delayed):
         await queue.acknowledge(verdict, [job], delay_ms=HOUR_MS)
     before = await queue.described(dead_count=1)
-    problems = "it is running", "it is finished or dead", "it is finished or dead", "is 1, not 0", "not reached it yet"
+    problems = "it is running", "it is finished or dead", "it is finished or dead", "is 1, not 0"
     for offset, problem in enumerate(problems):
         refused = (await cancel(queue, offset, int(offset < 3))).body
         assert refused["error_code"] == 40913, refused
         assert refused["message"].endswith(problem), refused
+    await retry(queue, discard=True)
     await queue.configure(errors_deadletterqueue_topic_name="")
     refused = (await cancel(queue, 3, 1)).body
     assert refused["error_code"] == 40910
     assert "would be lost" in refused["message"]
-    await queue.described(**{name: before[name] for name in ("lag", "dead_count", "dropped_count")})
+    await queue.described(**{name: before[name] for name in ("lag", "dropped_count")})
     assert (
         await nodes("POST", f"{queue.path}/jobs:cancel", json=chosen(queue, 0, 1) | {"partition_id": 9})
     ).status == 404

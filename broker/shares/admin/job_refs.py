@@ -1,0 +1,82 @@
+"""Reports and cancels the job that a reference names, at the leader of its partition.
+
+Invariant (Q2): a job is reported as cancelled only after that is stored. Nothing is reported or changed unless the
+record at the offset has the reference's digest, because a recreated topic or a log loss gives offsets to other jobs.
+"""
+
+from msgspec import structs
+
+from broker.clock import Clock
+from broker.groups.share.state import CancelKind
+from broker.shares.admin.job_actions import cancel_refusal
+from broker.shares.admin.job_reports import report_job
+from broker.shares.admin.letter_review import JobReader
+from broker.shares.calls import CancelRef, FindRef, JobReport, RefReport
+from broker.shares.queue import Queue
+from kraft_log.core.queues.ref_texts import value_digest
+from wire.records import read_varint
+
+
+async def find_ref(queue: Queue, call: FindRef, clock: Clock) -> RefReport:
+    """Return the job's state. Raises RefusedError if the log can't be read now."""
+    record = await _read(queue, call.offset)
+    report = _report(queue, call, record, clock.monotonic_ms())
+    if report.is_cancelled and not queue.is_saved(queue.sequence):
+        await queue.wait_until_stored(queue.sequence)
+    return report
+
+
+async def cancel_ref(queue: Queue, call: CancelRef, clock: Clock) -> RefReport:
+    """Cancel the job if it is unfinished, and return its state once that is stored. Raises RefusedError."""
+    record = await _read(queue, call.offset)
+    now_ms = queue.end_due_locks()
+    report = _report(queue, call, record, now_ms)
+    if report.job.state in ("waiting", "delayed", "running") and not report.is_cancelled:
+        refusal = None if report.job.state == "running" else cancel_refusal(queue, call.offset)
+        if refusal is None:
+            queue.core.withdraw(call.offset)
+        report = structs.replace(_report(queue, call, record, clock.monotonic_ms()), refusal=refusal)
+    await queue.store()  # also without a change, because a replaced leader would not know the job's state (S23)
+    return report
+
+
+async def _read(queue: Queue, offset: int) -> tuple[int, bytes] | None:
+    """Return the record's timestamp and fields, even if it is behind an open transaction, or None if it is gone."""
+    record = None
+    if offset < queue.replica.latest_offset(committed_only=False):
+        record = await JobReader(queue).read_record(offset)
+    if not queue.is_open:
+        raise queue.unavailable_error()
+    return record
+
+
+def _report(queue: Queue, call: FindRef, record: tuple[int, bytes] | None, now_ms: float) -> RefReport:
+    offset = call.offset
+    if record is None:
+        gone = JobReport(queue.partition, offset, "gone", note="its record has been deleted")
+        return RefReport(gone, may_be_dead=_may_be_dead(queue, offset))
+    timestamp_ms, fields = record
+    if _digest_of(fields) != call.digest:
+        note = "another record has its offset: its topic was recreated, or has lost records"
+        return RefReport(JobReport(queue.partition, offset, "gone", note=note))
+    job = report_job(queue, offset, now_ms)
+    is_cancelled = queue.core.cancels.kind_at(offset) in (CancelKind.FINISHED, CancelKind.REQUESTED)
+    may_be_dead = job.state == "finished" and not is_cancelled and _may_be_dead(queue, offset)
+    return RefReport(job, is_cancelled, may_be_dead, timestamp_ms)
+
+
+def _may_be_dead(queue: Queue, offset: int) -> bool:
+    return bool(queue.unsealed_count) or any(
+        letters.lowest_offset == offset or (letters.count > 1 and letters.lowest_offset < offset)
+        for letters in queue.letters.waiting
+    )
+
+
+def _digest_of(fields: bytes) -> str | None:
+    """Return the digest of the value among a record's encoded key, value and headers, or None if they are malformed."""
+    try:
+        key_bytes, at = read_varint(fields, 0)
+        value_bytes, at = read_varint(fields, at + max(key_bytes, 0))
+    except IndexError:
+        return None
+    return value_digest(fields[at : at + max(value_bytes, 0)])

@@ -1,0 +1,194 @@
+"""A job's reference shows its state and cancels it, wherever the job is (Q2). Waiting retries stop no other job."""
+
+import base64
+import datetime as dt
+
+import pytest
+import pytest_asyncio
+
+from broker.shares import limits
+from broker.shares.admin import job_actions, queue_health
+from kraft_log.core.queues.ref_texts import scheduled_ref, written_ref
+from tests.api.http.harness.queues import HttpQueue, retry, run_command, values
+from tests.api.http.harness.real_groups import C, group_cluster
+from tests.waiting import until
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+HOUR_MS = 3_600_000
+WAIT = {"timeout": 60_000}
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def nodes(tmp_path_factory):
+    settings = ["broker.session.timeout.ms=60000", "replica.fetch.wait.max.ms=20"]
+    async with group_cluster(tmp_path_factory.mktemp("refs"), size=3, replicas=1, settings=settings) as api:
+        yield api
+
+
+async def declared(nodes, *jobs, **options):
+    """Return a queue that has had no worker, and the references of its jobs."""
+    queue = await HttpQueue(nodes).create(*jobs, **options)
+    answer = await nodes("PUT", queue.path, json={"topics": [queue.name]})
+    assert answer.status < 300, answer
+    return queue, [written_ref(queue.name, 0, offset, job.encode()) for offset, job in enumerate(jobs)]
+
+
+async def found(queue, ref, status=200):
+    answer = await queue.api("GET", f"{queue.path}/jobs:state", params={"ref": ref}, node=2)
+    assert answer.status == status, answer
+    return answer.body
+
+
+async def states(queue, refs):
+    return [(await found(queue, ref))["state"] for ref in refs]
+
+
+async def cancel(queue, ref):
+    answer = await queue.api("POST", f"{queue.path}/jobs:cancel-ref", json={"ref": ref}, node=2)
+    return answer.body["result"] if answer.status == 200 else f"{answer.status}: {answer.body['message']}"
+
+
+async def schedule(queue, text, **fields):
+    value = {"type": "BINARY", "data": base64.b64encode(text.encode()).decode()}
+    answer = await queue.api("POST", f"{C}/topics/{queue.name}/schedules", json={"value": value, **fields})
+    assert answer.status == 200, answer
+    due_ms = round(dt.datetime.fromisoformat(answer.body["due"]).timestamp() * 1000)
+    return scheduled_ref(queue.name, due_ms, answer.body["id"])
+
+
+async def hand_over(queue, capfd):
+    former = queue.api.cluster.leader(queue.topic).node
+    successor_id = next(one for one in queue.topic.partitions[0].replicas if one != former.broker_id)
+    words = "partition", "transfer-leader", f"{queue.name}-0", "--to", successor_id
+    assert (await run_command(queue.api, capfd, *words))[0] == 0
+    await until(lambda: queue.api.cluster.leader(queue.topic).node is not former)
+
+
+async def test_q2_a_reference_shows_each_state_and_cancels_each_unfinished_job_without_a_dead_letter(nodes):
+    queue, refs = await declared(nodes, "done", "dead", "delayed", "running", "again", "next", "kept", "far")
+    done, dead, delayed, running, again = await queue.acquire(5, **WAIT)
+    await queue.acknowledge("accept", [done])
+    await queue.acknowledge("reject", [dead], reason="no address")
+    await queue.acknowledge("release", [delayed], reason="busy", delay_ms=HOUR_MS)
+    await queue.acknowledge("release", [again], delay_ms=0)
+    await queue.described(dead_count=1)
+    assert await states(queue, refs) == ["finished", "dead", "delayed", "running", *["waiting"] * 4]
+    failures = [await found(queue, ref) for ref in refs[1:3]]
+    assert [(job["delivery_count"], job["reason"]) for job in failures] == [(1, "no address"), (1, "busy")]
+    kept = refs.pop(6)
+    for _ in range(2):  # a second copy of the request gets the same response
+        results = [await cancel(queue, ref) for ref in refs]
+        assert results == ["finished", "dead", "cancelled", "requested", *["cancelled"] * 3]
+    renewal = await nodes("POST", f"{queue.path}/records:acknowledge", json={"renew": [running["receipt"]]})
+    assert (renewal.body["cancelled"], renewal.body["failures"]) == ([running["receipt"]], [])
+    await queue.acknowledge("reject", [running])
+    assert values(await queue.acquire(**WAIT)) == ["kept"]
+    assert [(await found(queue, ref))["is_cancelled"] for ref in (refs[0], *refs[2:], kept)] == [0, 1, 1, 1, 1, 1, 0]
+    await queue.described(lag=1, cancelled_count=5, dead_count=1, dying_count=0)
+    await retry(queue)
+    assert await states(queue, refs[1:2]) == ["waiting"]
+
+
+async def test_q9_a_cancelled_running_job_holds_its_key_and_is_accepted_if_it_succeeds(nodes):
+    queue, _ = await declared(nodes, share_order="key")
+    await queue.produce_keyed("a1", "a2", "a3")
+    (first,) = await queue.acquire(**WAIT)
+    refs = [written_ref(queue.name, 0, offset, value) for offset, value in enumerate([b"a1", b"a2"])]
+    assert [await cancel(queue, ref) for ref in refs] == ["requested", "cancelled"]
+    assert await queue.acquire() == []
+    await queue.acknowledge("accept", [first])
+    assert values(await queue.acquire(**WAIT)) == ["a3"]
+    assert not (await found(queue, refs[0]))["is_cancelled"]
+    await queue.described(cancelled_count=1)
+
+
+async def test_the_reference_of_a_scheduled_job_works_before_and_after_its_time(nodes):
+    queue, _ = await declared(nodes, partitions=3)
+    first = await schedule(queue, "first", delay_s=3600, deduplication_id="click")
+    assert await schedule(queue, "duplicate", delay_s=0, deduplication_id="click") == first
+    assert await states(queue, [first]) == ["scheduled"]
+    assert await cancel(queue, first) == "cancelled"
+    second = await schedule(queue, "second", delay_s=7200, deduplication_id="click")
+    assert await cancel(queue, first) == "cancelled"
+    assert await states(queue, [first, second]) == ["finished", "scheduled"], "the later job has the same id"
+    due = [await schedule(queue, "dies", delay_s=0), await schedule(queue, "waits", delay_s=0, deduplication_id="d")]
+    await queue.described(lag=2)
+    assert await states(queue, due) == ["waiting", "waiting"]
+    assert await cancel(queue, due[1]) == "cancelled"
+    jobs = await queue.acquire(**WAIT)
+    assert values(jobs) == ["dies"]
+    await queue.acknowledge("reject", jobs)
+    await queue.described(dead_count=1)
+    assert await states(queue, due) == ["dead", "finished"]
+    partition, offset = jobs[0]["partition_id"], jobs[0]["offset"]
+    trim = await nodes(
+        "POST", f"{C}/topics/{queue.name}/partitions/{partition}/records:trim", json={"before_offset": offset + 1}
+    )
+    assert trim.status == 200, trim
+    written = [written_ref(queue.name, partition, offset, value) for value in (b"dies", b"other")]
+    assert await states(queue, [due[0], *written]) == ["dead", "dead", "gone"]
+
+
+async def test_a_reference_follows_a_scheduled_job_that_an_operator_runs_early(nodes):
+    queue, _ = await declared(nodes)
+    ref = await schedule(queue, "early", delay_s=3600)
+    path = f"{C}/topics/{queue.name}/schedules"
+    pending = (await nodes("GET", f"{path}/{ref.rpartition(':')[2]}")).body
+    body = {"id": pending["id"], "delay_s": 0, "value": {"type": "STRING", "data": "early"}}
+    assert (await nodes("POST", path, params={"if_revision": pending["revision"]}, json=body)).status == 200
+    await queue.described(lag=1)
+    assert (await states(queue, [ref]), await cancel(queue, ref)) == (["waiting"], "cancelled")
+    await queue.described(lag=0)
+
+
+@pytest.mark.ci
+async def test_a_reference_never_names_the_job_of_a_recreated_topic(nodes):
+    queue, old = await declared(nodes, "old")
+    old.append(await schedule(queue, "later", delay_s=3600))
+    await nodes("DELETE", f"{C}/topics/{queue.name}")
+    await queue.create("new")
+    assert "404: this queue does not read" in await cancel(queue, old[0])
+    await queue.acknowledge("reject", await queue.acquire(**WAIT))
+    await queue.described(dead_count=1)
+    await queue.produce("waits")
+    old += [written_ref(queue.name, partition, offset, b"old") for partition, offset in [(0, 1), (0, 9), (5, 0)]]
+    assert await states(queue, old) == [await cancel(queue, ref) for ref in old] == ["gone"] * 5
+    assert values(await queue.acquire(**WAIT)) == ["waits"]
+    assert await states(queue, [written_ref(queue.name, 0, -1, b"new")]) == ["unknown"]
+    assert "is not the reference" in (await found(queue, "17", 400))["message"]
+
+
+@pytest.mark.ci
+async def test_q2_cancels_ahead_of_a_paused_queue_are_bounded_and_outlast_its_leader(nodes, capfd, monkeypatch):
+    monkeypatch.setattr(job_actions, "AHEAD_MAX", 2)
+    queue, refs = await declared(nodes, "a", "by reference", "by offset", "d", replicas=2, share_paused="true")
+    assert await run_command(nodes, capfd, "group", "cancel", queue.name, "--ref", refs[1]) == (0, "Cancelled the job.")
+    assert "when the queue reaches it" in (await run_command(nodes, capfd, "group", "cancel", queue.name, "-o", 2))[1]
+    assert "409: the job can't be cancelled: its partition has 2 cancelled jobs" in await cancel(queue, refs[3])
+    await hand_over(queue, capfd)
+    assert (
+        "finished it was cancelled"
+        in (await run_command(nodes, capfd, "group", "jobs", queue.name, "--ref", refs[1]))[1]
+    )
+    await queue.configure(share_paused="false")
+    assert values(await queue.acquire(**WAIT)) == ["a", "d"]
+    await queue.described(dead_count=1, cancelled_count=1)
+    assert (await found(queue, refs[2]))["reason"].startswith("cancelled by")
+
+
+async def test_q5_waiting_retries_use_up_only_a_limit_of_locks_that_a_user_has_set(nodes, monkeypatch):
+    monkeypatch.setattr(limits, "LOOK_AHEAD_MAX", 1_500)
+    monkeypatch.setattr(queue_health, "BLOCKED_SHOWN_AFTER_MS", 0)
+    queue, _ = await declared(nodes)
+    await queue.produce_keyed(*["-"] * 4_000)
+    counts = []
+    while jobs := await queue.acquire(2_000):
+        await queue.acknowledge("snooze", jobs, delay_ms=HOUR_MS)
+        counts.append(len(jobs))
+    assert counts == [2_000, 1_500]
+    leader = nodes.cluster.leader(queue.topic).node.shares.leader
+    await leader.sweep()
+    assert any("limit of 1,500 jobs that wait for a retry" in finding.text for finding in leader.findings)
+    ordered, _ = await declared(nodes, "first", "second", share_partition_max_record_locks=1)
+    await ordered.acknowledge("release", await ordered.acquire(**WAIT), delay_ms=HOUR_MS)
+    assert await ordered.acquire() == []
