@@ -29,6 +29,7 @@ import traceback
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextvars import Context, copy_context
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -49,6 +50,7 @@ from kraft_log.core.queues.handlers import (
     log,
     signature_of,
 )
+from kraft_log.core.queues.job_scope import JobScope, flush_reports, is_observed, open_scope
 from kraft_log.core.runtimes.blocking_runtime import JobThreads
 from kraft_log.core.tasks.task_declaration import Declaration
 from kraft_log.records import Job
@@ -94,6 +96,13 @@ class InterruptJob(Message):
     is_cancelled: bool
 
 
+class ReportFailure(Message):
+    """A delivery has failed, and its own process has not told Sentry and OpenTelemetry, as after a crash."""
+
+    job: Job
+    problem: str
+
+
 class Stopping(Message):
     """The command is shutting down, which the jobs should know."""
 
@@ -106,6 +115,8 @@ class Ready(Message):
     declaration: Declaration | None
     trimmed_topics: list[str]
     """The command's topics whose Django backend has `delete_finished`. Only the command knows their queue."""
+    is_observed: bool = False
+    """Whether the application has set up Sentry or OpenTelemetry."""
 
 
 class Unusable(Message):
@@ -121,13 +132,15 @@ class JobEnded(Message):
     verdict: JobOutcome
     line: str = ""
     """A line about the delivery for the command to print. A log record for each would halve the rate of short tasks."""
+    is_reported: bool = False
+    """Whether the process has reported the delivery as failed."""
 
 
 class Signalled(Message):
     """The process has got one of the `STOP_SIGNALS`, and asks to be ended when its jobs have finished."""
 
 
-_AnyMessage = StartJob | InterruptJob | Stopping | Ready | Unusable | JobEnded | Signalled
+_AnyMessage = StartJob | InterruptJob | ReportFailure | Stopping | Ready | Unusable | JobEnded | Signalled
 _decode: Final = msgspec.msgpack.Decoder(_AnyMessage).decode
 
 
@@ -156,6 +169,7 @@ class _RunningJob:
     started_s: float
     task: asyncio.Task[None] | None = None
     is_interrupted: bool = False
+    scope: JobScope | None = None
 
 
 class _Executor(ThreadPoolExecutor):
@@ -238,6 +252,7 @@ class _Host:
     def _read_all(self) -> None:
         try:
             for messages in read_messages(self._link):
+                _report_failures([message for message in messages if isinstance(message, ReportFailure)])
                 now_s = monotonic()
                 self._start(
                     [_RunningJob(start.number, start.job, now_s) for start in messages if isinstance(start, StartJob)]
@@ -287,21 +302,28 @@ class _Host:
 
     def _call_on_loop(self, jobs: list[_RunningJob]) -> None:
         for running in jobs:
-            self._await(running, call_function(self._function, running.job))
+            context = copy_context()
+            self._await(running, context.run(self._begin, running), context)
 
     async def _call_in_thread(self, running: _RunningJob) -> None:
         self._call(running)
 
     def _call(self, running: _RunningJob) -> None:
-        result = call_function(self._function, running.job)
+        context = copy_context()
+        result = context.run(self._begin, running)
         if isinstance(result, JobOutcome):
-            self._end(running, result)
+            context.run(self._end, running, result)
         else:  # a plain decorator has hidden that the function is async
-            self._on_loop(self._await, running, result)
+            self._on_loop(self._await, running, result, context)
 
-    def _await(self, running: _RunningJob, result: JobOutcome | Awaitable[object]) -> None:
+    def _begin(self, running: _RunningJob) -> JobOutcome | Awaitable[object]:
+        """Call the function. All parts of a delivery run in one context, which no other job sees."""
+        running.scope = open_scope(running.job)
+        return call_function(self._function, running.job)
+
+    def _await(self, running: _RunningJob, result: JobOutcome | Awaitable[object], context: Context) -> None:
         # Python 3.11 would make a system call to look up the running loop.
-        running.task = asyncio.Task(self._finish(running, result), loop=self._loop)
+        running.task = asyncio.Task(self._finish(running, result), loop=self._loop, context=context)
         if running.is_interrupted:
             self._interrupt(running)
 
@@ -334,8 +356,9 @@ class _Host:
             )
 
     def _end(self, running: _RunningJob, verdict: JobOutcome) -> None:
-        may_be_late = verdict.awaits_space or (self._accepts_late and verdict.name == "accept")
-        is_too_late = running.job.is_overdue and not may_be_late
+        is_too_late = running.job.is_overdue and not verdict.may_be_late(accepts_late=self._accepts_late)
+        if running.scope is not None:
+            running.scope.end(verdict, is_too_late=is_too_late)
         delivery = running.job, "release" if is_too_late else verdict.name, monotonic() - running.started_s
         log_delivery(*delivery)
         has_line = self._sends_lines and not jobs_log.isEnabledFor(logging.INFO)  # a task may have set up logging
@@ -343,13 +366,25 @@ class _Host:
         with contextlib.suppress(Exception):
             sys.stdout.flush()
         del self._jobs[running.number]
+        line = f"kraft: {delivery_line(*delivery)}\n" if has_line else ""
+        is_reported = running.scope is not None and running.scope.failure is not None
         # Verdicts are not gathered, because the next job may block the loop or crash the process.
-        self._send(JobEnded(running.number, verdict, f"kraft: {delivery_line(*delivery)}\n" if has_line else ""))
+        self._send(JobEnded(running.number, verdict, line, is_reported))
 
     def _send(self, message: Message) -> None:
         # `_read_all` notices if the command has died, and a late signal may find the socket closed.
         with self._sending, contextlib.suppress(OSError):
             self._link.sendall(frame_of(message))
+
+
+def _report_failures(failures: list[ReportFailure]) -> None:
+    """Report the failures before any further job begins, because that job may crash this process too."""
+    for failure in failures:
+        context = copy_context()
+        if (scope := context.run(open_scope, failure.job)) is not None:
+            context.run(scope.end_after_loss, failure.problem)
+    if failures:
+        flush_reports()
 
 
 def _has_children() -> bool:
@@ -525,7 +560,8 @@ def main() -> None:
             return
         function, declaration = loaded
         os.register_at_fork(after_in_child=link.close)  # only this process may report the end of a job
-        ready = Ready(options.prints_json or application_prints_json(), declaration, _trimmed_topics(options))
+        prints_json = options.prints_json or application_prints_json()
+        ready = Ready(prints_json, declaration, _trimmed_topics(options), is_observed())
         sends_lines = _set_up_log(options, as_json=ready.prints_json)
         if options.runs_tasks:
             found._warn_if_eager()  # noqa: SLF001 - as above

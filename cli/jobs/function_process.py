@@ -26,12 +26,14 @@ from cli.jobs.function_host import (
     JobEnded,
     Message,
     Ready,
+    ReportFailure,
     Signalled,
     StartJob,
     Stopping,
     Unusable,
 )
 from cli.jobs.guarded_processes import GRACE_S, GuardedProcess, exit_text
+from cli.jobs.unreported_failures import UnreportedFailures
 from cli.jobs.worker_pool import WorkerPool
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.queues.handlers import (
@@ -81,10 +83,14 @@ def keep_process(pool: WorkerPool, call: Call) -> None:
     during a deployment, so that counts as a crash.
     """
     threads: dict[FunctionProcess, threading.Thread] = {}
+    failures = UnreportedFailures()
     with pool.catching_failure():
-        _replace_processes(pool, call, threads)
+        _replace_processes(pool, call, threads, failures)
     for thread in threads.values():
         thread.join()
+    if failures.are_waiting:  # the command is stopping, so a last process starts only to report them
+        with pool.catching_failure(), contextlib.closing(FunctionProcess(pool, call, failures)) as process:
+            process.has_reported.wait(EXIT_S)
 
 
 def _prepare_queue(pool: WorkerPool, call: Call, process: "FunctionProcess") -> bool:
@@ -94,13 +100,15 @@ def _prepare_queue(pool: WorkerPool, call: Call, process: "FunctionProcess") -> 
     return not process.trimmed_topics or pool.delete_finished_jobs(process.trimmed_topics)
 
 
-def _replace_processes(pool: WorkerPool, call: Call, threads: "dict[FunctionProcess, threading.Thread]") -> None:
+def _replace_processes(
+    pool: WorkerPool, call: Call, threads: "dict[FunctionProcess, threading.Thread]", failures: UnreportedFailures
+) -> None:
     """Start one process after another. `threads` gets the thread of each process's worker."""
     backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX)
     pause_s = 0.0
     has_been_ready = False
     while not pool.stop.wait(pause_s):
-        process = FunctionProcess(pool, call)
+        process = FunctionProcess(pool, call, failures)
         is_ready = process.wait_until_ready()
         if is_ready and _prepare_queue(pool, call, process):
             has_been_ready = True
@@ -169,10 +177,12 @@ def _work_with(pool: WorkerPool, call: Call, process: "FunctionProcess", formers
 class FunctionProcess:
     """One process that calls the function, as the `Handler` of one worker."""
 
-    def __init__(self, pool: WorkerPool, call: Call) -> None:
+    def __init__(self, pool: WorkerPool, call: Call, failures: UnreportedFailures) -> None:
         """Start the process. Raises OSError if that fails."""
         self.retired = threading.Event()
         """The event that is set when the process should get no more jobs, because it has ended or is to be replaced."""
+        self.has_reported = threading.Event()
+        """The event that is set when the process has imported the function, or has ended."""
         self.crash: Unusable | None = None
         """Why the process has ended, if the command did not want it to end."""
         self.declaration: Declaration | None = None
@@ -182,6 +192,8 @@ class FunctionProcess:
         """How many jobs have ended in the process, with any verdict."""
         self._pool = pool
         self._call = call
+        self._failures = failures
+        self._is_observed = False
         self._is_worn_out = False
         """Whether the process was retired because of a job that hangs, or because of its number of jobs."""
         self._lock = threading.Lock()
@@ -192,7 +204,6 @@ class FunctionProcess:
         self._is_ending = False
         """Whether the process has ended or is being ended, so that it can't take a job."""
         self._is_ready = False
-        self._has_reported = threading.Event()
         self._has_exited = threading.Event()
         self._is_over = threading.Event()
         self._link, other_end = socket.socketpair()
@@ -210,7 +221,7 @@ class FunctionProcess:
 
     def wait_until_ready(self) -> bool:
         """Wait until the process has imported the function. Return False if it has failed, or if the pool stops."""
-        while not self._pool.stop.is_set() and not self._has_reported.wait(WATCH_S):
+        while not self._pool.stop.is_set() and not self.has_reported.wait(WATCH_S):
             pass
         return self._is_ready
 
@@ -273,6 +284,15 @@ class FunctionProcess:
     def _announce_stop(self) -> None:
         self._outbox.add(Stopping())
         self.flush()
+
+    def _report(self, failure: ReportFailure) -> bool:
+        """Have the process report a failure. Return False if it may end before it does that."""
+        with self._lock:
+            if self._is_ending or self._stuck_numbers:
+                return False
+            self._outbox.add(failure)
+        self.flush()
+        return True
 
     def _retire(self, *, is_worn_out: bool = False) -> None:
         self.retired.set()
@@ -346,17 +366,25 @@ class FunctionProcess:
         for job, on_end in self._jobs.values():
             if not was_wanted:
                 log.warning("%s: its process has ended (%s), %s", job_name(job), how, fate_after_failure(job))
-            on_end(JobOutcome("release", f"its process has ended ({how})"))
-        self._has_reported.set()
+            on_end(JobOutcome("release", problem := f"its process has ended ({how})"))
+            if self._is_observed and not self._pool.processes.is_aborted:
+                self._failures.add(job, problem)
+        self.has_reported.set()
         self._is_over.set()
 
     def _on_message(self, message: Message) -> None:
         if isinstance(message, JobEnded):
             with self._lock:
-                _, on_end = self._jobs.pop(message.number)
+                job, on_end = self._jobs.pop(message.number)
             self.ended_count += 1
             self.has_done_job |= message.verdict.name == "accept"
             on_end(message.verdict)
+            # A job that keeps the interpreter busy can end before its process has learnt that it is too late.
+            is_too_late = job.is_overdue and not message.verdict.may_be_late(
+                accepts_late=self._call.options.accepts_late
+            )
+            if is_too_late and self._is_observed and not message.is_reported:
+                self._failures.add(job, "it was too late")
             if self._stuck_numbers:
                 self._kill_if_only_stuck()
         elif isinstance(message, Ready):
@@ -364,8 +392,10 @@ class FunctionProcess:
             self._pool.stop_listeners.add(self._announce_stop)
             self.declaration = message.declaration
             self.trimmed_topics = message.trimmed_topics
+            self._is_observed = message.is_observed
+            self._failures.pass_to(self._report)
             self._is_ready = True
-            self._has_reported.set()
+            self.has_reported.set()
         elif isinstance(message, Unusable):
             self.crash = message
         elif isinstance(message, Signalled):

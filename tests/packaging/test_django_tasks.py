@@ -84,7 +84,8 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 @pytest.fixture(scope="module")
 def python(tmp_path_factory):
     python = environment_of_image(folder := tmp_path_factory.mktemp("django"))
-    run(python, "-m", "pip", "install", "--quiet", "--no-compile", "-e", PROJECT, "django>=6", cwd=folder)
+    libraries = ["django>=6", "sentry-sdk", "opentelemetry-sdk"]
+    run(python, "-m", "pip", "install", "--quiet", "--no-compile", "-e", PROJECT, *libraries, cwd=folder)
     return python
 
 
@@ -186,6 +187,48 @@ def project(python, tmp_path, kraft_cluster, kraft_client, kraft_topic):
         return ended
 
     return call
+
+
+OBSERVED = """
+import sentry_sdk
+from django.tasks import task
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+
+def show(event, hint):
+    print("event", event["transaction"], event.get("user"), event["contexts"]["trace"]["trace_id"], flush=True)
+
+sentry_sdk.init("http://key@127.0.0.1:1/1", before_send=show)  # it drops each event
+trace.set_tracer_provider(TracerProvider())
+
+def show_trace():
+    print("trace", trace.get_current_span().get_span_context().trace_id, flush=True)
+
+@task
+def log_in():
+    sentry_sdk.set_user({"id": "alice"})
+    show_trace()
+
+@task
+async def fail():
+    show_trace()
+    raise KeyError("to")
+"""
+REQUEST = """
+import asyncio, django; django.setup()
+from shop.tasks import *
+with trace.get_tracer("shop").start_as_current_span("request") as span:
+    log_in.enqueue()
+    asyncio.run(fail.aenqueue())
+    print(span.get_span_context().trace_id, sentry_sdk.get_traceparent().split("-")[0])
+"""
+
+
+def test_a_task_continues_its_trace_and_each_failure_is_one_event_without_another_tasks_user(project, tmp_path):
+    write(tmp_path, {"shop/tasks.py": OBSERVED})
+    trace_id, sentry_id = project("-c", REQUEST).stdout.split()
+    lines = sorted(project().stdout.splitlines())
+    assert lines == [f"event shop.tasks.fail None {sentry_id}"] * 2 + [f"trace {trace_id}"] * 3
 
 
 def test_a_task_in_any_module_runs_or_enqueue_says_why_not(project, tmp_path):

@@ -219,7 +219,7 @@ def test_one_trace_leads_from_the_sender_to_the_job(application):
         "kraft", "work", "thumbnails", "-g", "sizes", "-q", "--drain", "--call", "traced_jobs:resize"
     )
     spans = {span["name"]: span for span in map(json.loads, output.splitlines())}
-    chain = [spans[name] for name in ("upload", "send thumbnails", "process thumbnails", "scale")]
+    chain = [spans[name] for name in ("upload", "thumbnails", "scale")]
     assert len({span["context"]["trace_id"] for span in chain}) == 1
     assert [span["parent_id"] for span in chain] == [None, *(span["context"]["span_id"] for span in chain[:-1])]
 

@@ -7,29 +7,11 @@ import logging
 import sys
 from typing import Final
 
-import msgspec
-
 from kraft_log.core.queues.handlers import escaped, job_name, jobs_log
+from kraft_log.core.queues.task_labels import FIELD_LENGTH_MAX, task_and_id
 from kraft_log.records import Job
 
-FIELD_LENGTH_MAX: Final = 200
-
-
-class _TaskName(msgspec.Struct):
-    task: str | None = None
-    id: str | None = None
-
-
-_decode_name: Final = msgspec.json.Decoder(_TaskName).decode
 _LINE: Final = "%s: %s after %.3f s"
-
-
-def _task_and_id(job: Job) -> tuple[str | None, str | None]:
-    try:
-        named = _decode_name(job.value or b"")
-    except (msgspec.DecodeError, ValueError, RecursionError):
-        return None, None
-    return (named.task[:FIELD_LENGTH_MAX], named.id and named.id[:FIELD_LENGTH_MAX]) if named.task else (None, None)
 
 
 def _delivery_name(job: Job, task: str | None) -> str:
@@ -38,14 +20,14 @@ def _delivery_name(job: Job, task: str | None) -> str:
 
 def delivery_line(job: Job, outcome: str, duration_s: float) -> str:
     """Return the message that `log_delivery` would log."""
-    return _LINE % (_delivery_name(job, _task_and_id(job)[0]), outcome, duration_s)
+    return _LINE % (_delivery_name(job, task_and_id(job)[0]), outcome, duration_s)
 
 
 def log_delivery(job: Job, outcome: str, duration_s: float) -> None:
     """Log how a delivery has ended, with the facts in the record's attribute `job`. They never include arguments."""
     if not jobs_log.isEnabledFor(logging.INFO):
         return
-    task, job_id = _task_and_id(job)
+    task, job_id = task_and_id(job)
     facts = {
         "task": task,
         "id": job_id,

@@ -9,6 +9,7 @@ import contextlib
 import inspect
 import logging
 import sys
+from contextvars import copy_context
 from traceback import format_exception
 from types import CoroutineType
 from typing import TYPE_CHECKING, Final, Literal, Protocol
@@ -17,6 +18,7 @@ from msgspec import Struct
 
 from kraft_log._durations import in_seconds
 from kraft_log.core.protocol.full_disks import spares_delivery
+from kraft_log.core.queues.job_scope import JobScope, open_scope, present_scope
 from kraft_log.errors import Reject, Retry
 
 if TYPE_CHECKING:
@@ -24,6 +26,8 @@ if TYPE_CHECKING:
 
     from kraft_log.core.runtimes.runtime import Runtime
     from kraft_log.records import Job
+
+    _Call = Callable[[], "JobOutcome | Awaitable[object]"]
 
 REASON_LENGTH_MAX: Final = 2**16
 """The length of a reason until the worker has masked the secrets in it. The worker then shortens it much further."""
@@ -47,7 +51,11 @@ class JobOutcome(Struct, frozen=True, array_like=True):
     traceback: str | None = None
     """The traceback of a function whose job becomes a dead letter. It has no local variables."""
     awaits_space: bool = False
-    """Whether a snoozed job waits for a full disk. That verdict also holds for a job that is past its time limit."""
+    """Whether a snoozed job waits for a full disk."""
+
+    def may_be_late(self, *, accepts_late: bool) -> bool:
+        """Return whether this verdict also holds for a job that is past its time limit."""
+        return self.awaits_space or (accepts_late and self.name == "accept")
 
 
 ACCEPT: Final = JobOutcome("accept")
@@ -64,8 +72,9 @@ class Handler(Protocol):
     def start(self, job: Job, on_end: Callable[[JobOutcome], None]) -> Callable[[], object]:
         """Begin the job without waiting for it, and return a function that interrupts the job, also without waiting.
 
-        `on_end` must be called once, when nothing of the job runs any more. Before the worker interrupts a job that has
-        lost its lock or is past its time limit, it sets `job.has_lock` or `job.is_overdue`.
+        `on_end` must be called once, when nothing of the job runs any more. It ends the job's scope, if it is called in
+        that scope's context. Before the worker interrupts a job that has lost its lock or is past its time limit, it
+        sets `job.has_lock` or `job.is_overdue`.
         """
 
     def flush(self) -> None:
@@ -75,18 +84,25 @@ class Handler(Protocol):
 class FunctionHandler:
     """Calls a function for each job, in a thread or a task of `runtime`."""
 
-    def __init__(self, function: Callable[[Job], object], runtime: Runtime) -> None:
+    def __init__(self, function: Callable[[Job], object], runtime: Runtime, *, accepts_late: bool) -> None:
         check_function(function)
         if inspect.iscoroutinefunction(function) and not runtime.can_await:
             raise TypeError("the handler is async: use AsyncClient")
         enable_log()
         self._function = function
         self._runtime = runtime
+        self._accepts_late = accepts_late
         self._has_blocked_loop = False
 
     def start(self, job: Job, on_end: Callable[[JobOutcome], None]) -> Callable[[], object]:
         """Begin the job. The returned function cancels a task, but can only report that a thread goes on."""
         is_interrupted = False
+        scope: JobScope | None = None
+
+        def call() -> JobOutcome | Awaitable[object]:
+            nonlocal scope
+            scope = open_scope(job)
+            return call_function(self._function, job)
 
         def interrupt() -> None:
             nonlocal is_interrupted
@@ -95,26 +111,39 @@ class FunctionHandler:
                 log.warning(
                     "%s: its handler runs in a thread, which can't be stopped, so it keeps running", job_name(job)
                 )
+            if scope is not None and job.is_overdue and not (self._runtime.can_await or self._accepts_late):
+                scope.report_timeout()  # the thread may never end
             cancel()
 
-        cancel = self._runtime.spawn(self._run(job, on_end, lambda: is_interrupted))
+        if self._runtime.can_await:
+            cancel = self._runtime.spawn(self._run_in_task(job, call, on_end, lambda: is_interrupted))
+        else:
+            cancel = self._runtime.spawn(_run_in_thread(call, on_end))
         return interrupt
 
     def flush(self) -> None:
         """Do nothing, because `start` has begun each job."""
 
-    async def _run(self, job: Job, on_end: Callable[[JobOutcome], None], is_interrupted: Callable[[], bool]) -> None:
-        result = call_function(self._function, job)
-        if isinstance(result, JobOutcome):
-            if result is ACCEPT and self._runtime.can_await and not self._has_blocked_loop:
-                self._has_blocked_loop = True
-                log.warning("the handler is not async, so no lock is renewed while it runs: use Client")
-            on_end(result)
-        elif self._runtime.can_await:
-            on_end(await await_function(result, job, is_interrupted))
-        else:
-            getattr(result, "close", lambda: None)()
-            on_end(_unusable("the handler has returned a coroutine: use AsyncClient"))
+    async def _run_in_task(
+        self, job: Job, call: _Call, on_end: Callable[[JobOutcome], None], is_interrupted: Callable[[], bool]
+    ) -> None:
+        result = call()
+        if not isinstance(result, JobOutcome):
+            result = await await_function(result, job, is_interrupted)
+        elif result is ACCEPT and not self._has_blocked_loop:
+            self._has_blocked_loop = True
+            log.warning("the handler is not async, so no lock is renewed while it runs: use Client")
+        on_end(result)
+
+
+async def _run_in_thread(call: _Call, on_end: Callable[[JobOutcome], None]) -> None:
+    """Make the call with its own context variables, as a task has them, because the thread goes on to other jobs."""
+    context = copy_context()
+    result = context.run(call)
+    if not isinstance(result, JobOutcome):
+        getattr(result, "close", lambda: None)()
+        result = _unusable("the handler has returned a coroutine: use AsyncClient")
+    context.run(on_end, result)
 
 
 def check_function(function: object) -> None:
@@ -151,6 +180,8 @@ async def await_function(awaitable: Awaitable[object], job: Job, is_interrupted:
         while isinstance(result, CoroutineType):  # an async decorator that has not awaited the function inside it
             result = await result
     except BaseException as error:  # noqa: BLE001 - as in `call_function`
+        if (scope := present_scope()) is not None and not isinstance(error, Exception):
+            scope.interruption = error
         if is_interrupted() and not isinstance(error, Exception):
             # The worker has logged why, and chooses the real verdict.
             return GIVE_BACK if job.is_cancelled else JobOutcome("release", "it was cancelled")
@@ -212,6 +243,8 @@ def verdict_after(raised: BaseException, job: Job) -> JobOutcome:
         if not error.uses_delivery:
             return JobOutcome("snooze", reason, delay_ms)
         return JobOutcome("release", reason, delay_ms, is_ordinary_failure=True, traceback=traceback)
+    if (scope := present_scope()) is not None:
+        scope.report(raised)
     log.error("%s failed, %s", job_name(job), fate_after_failure(job), exc_info=raised)
     reason = f"{type(error).__name__}: {text}".removesuffix(": ")
     return JobOutcome("release", reason, is_ordinary_failure=not isinstance(error, MemoryError), traceback=traceback)
