@@ -9,7 +9,7 @@ from tests.browser.controls import button
 from tests.waiting import until
 
 TABS_MAX = 40
-READING_POSTS = re.compile("trim-preview|:check-copy|:consume")
+READING_POSTS = re.compile("changes:preview|:check-copy|:consume")
 
 
 class Changes:

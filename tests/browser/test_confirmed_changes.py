@@ -55,7 +55,7 @@ async def test_a_reset_applies_its_preview_and_nothing_while_that_is_out_of_date
     await dialog.get_by_label("to confirm").fill("moved")
     await dialog.get_by_label("Read again from").select_option("shift")
     await dialog.get_by_role("spinbutton").fill("-1")
-    await expect(dialog).to_contain_text("This reads 1 record again.")
+    await expect(dialog).to_contain_text("This reads up to 1 record again.")
     is_released = asyncio.Event()
 
     async def hold(route):
@@ -71,7 +71,7 @@ async def test_a_reset_applies_its_preview_and_nothing_while_that_is_out_of_date
     assert changes.sent == []
 
     await dialog.get_by_label("Read again from").select_option("latest")
-    await expect(dialog).to_contain_text("This skips 1 unread record.")
+    await expect(dialog).to_contain_text("This skips up to 1 unread record.")
     write(cluster, "moved", *[{"value": text("unseen")}] * 50)
     await button(dialog, "Reset offsets").click()
     await expect(dialog).to_have_count(0)
@@ -88,7 +88,7 @@ async def test_a_busy_topic_is_deleted_after_one_question_about_its_new_records(
     await confirm(dialog, "Delete topic", "busy")
     await expect(dialog.get_by_role("alert").first).to_contain_text("Topic busy has up to 6 records")
     dialogs.add_records(cluster, "busy")
-    await dialog.get_by_label("even if it changes again").check()
+    await dialog.get_by_label("even if the counts change again").check()
     await button(dialog, "Delete topic").click()
     await expect(tab.get_by_text("busy is deleted")).to_be_visible()
 
@@ -118,7 +118,7 @@ async def test_the_reset_of_a_queue_counts_the_finished_jobs_that_run_again(tab,
     await tab.goto(f"{address(cluster)}/queues?queue=replayed&show=settings")
     await button(tab, "Reset offsets").click()
     await tab.get_by_label("Read again from").select_option("earliest")
-    await expect(tab.get_by_role("dialog")).to_contain_text("runs 2 finished jobs again. This clears 1 dead letter.")
+    await expect(tab.get_by_role("dialog")).to_contain_text("up to 2 finished jobs again. This clears 1 dead letter")
 
 
 async def test_retry_all_leaves_later_dead_letters_alone(tab, cluster):

@@ -10,8 +10,10 @@ import pytest
 from celery import Celery
 from playwright.async_api import expect
 
+from api.http.routes import routes
 from tests.browser import dialogs
 from tests.browser.controls import ask, button, confirm, pasted
+from tests.browser.dialog_checks import Changes
 from tests.browser.messages_page import address, create, octets, text, write
 from tests.celery.workers import Shop
 from tests.faults.harness.cluster import Cluster
@@ -155,7 +157,10 @@ async def test_the_curl_command_stores_what_send_stores(tab, node, tmp_path, nam
     operation = tab.locator(f"#{name}")
     await operation.locator("input[name=topic]").fill(topic)
     await operation.get_by_label("Body", exact=True).fill(body)
+    if await operation.locator("input[name=partition]").count():
+        await operation.locator("input[name=partition]").fill("0")
     await button(operation, SEND).click()
+    await button(tab.get_by_role("dialog"), "Send").click()
     await expect(operation).to_contain_text("200 OK")
     await pasted(operation.locator(".command"), tmp_path)
     assert [value for _, value, _ in stored(node, topic)] == values * 2
@@ -168,14 +173,39 @@ async def test_a_response_keeps_its_digits_and_a_stream_is_shown_until_it_is_sto
         await tab.goto(f"{address(node)}/docs?operation={name}")
         operation = tab.locator(f"#{name}")
         await operation.locator("input[name=topic]").fill("streamed")
+        if name == "fetchRecords":
+            await operation.locator("input[name=partition]").fill("0")
         await operation.locator("input[name=offset]").fill("0")
         await operation.locator("[name=format]").select_option("json")
         await button(operation, "Send").click()
         await expect(operation.get_by_label("Response", exact=True)).to_contain_text("1234567890123456789")
     await button(operation, "Stop").click()
     await expect(button(operation, "Send")).to_be_enabled()
-    await tab.goto(f"{address(node)}/docs?operation=deleteKafkaTopic")
-    await expect(tab.locator("input[name=topic]")).to_have_value("")
+
+
+async def test_no_change_of_the_docs_is_filled_in_with_a_name_or_sent_without_its_dialog(tab, node):
+    changes = await Changes().watch(tab)
+    await tab.goto(f"{address(node)}/docs?operation=updateKraftAccessControl")
+    await expect(button(tab, SEND)).to_be_visible()
+    await tab.evaluate("document.querySelectorAll('details[id]').forEach((one) => (one.open = true))")
+    await expect(button(tab, SEND)).to_have_count(sum(route.method != "GET" for route in routes()))
+    filled = await tab.evaluate("[...document.querySelectorAll('.trial :is(input, textarea)')].map((it) => it.value)")
+    examples = re.compile(r'orders|payments|"user": "alice"|bob|carol|billing|senders|User:|horse|"replicas": \[\s+1')
+    assert [value for value in filled if examples.search(value)] == []
+    await expect(tab.locator("#deleteKafkaBroker input[name=broker_id]")).to_have_value("")
+
+    create(node, "from-docs")
+    operation = tab.locator("#updateKafkaTopicConfig")
+    await operation.locator("input[name=topic]").fill("from-docs")
+    await operation.locator("input[name=config]").fill("retention.ms")
+    await operation.get_by_label("Body", exact=True).fill('{"value": 30}')
+    await button(operation, SEND).click()
+    dialog = tab.get_by_role("dialog")
+    await expect(dialog).to_contain_text("will be deleted after only 30 ms")
+    await button(dialog, "Send").click()
+    assert changes.sent == []
+    await confirm(dialog, "Send", "from-docs")
+    await expect(operation).to_contain_text("204")
 
 
 async def test_a_secure_cluster_takes_the_curl_command_and_asks_before_a_lockout(browser, tmp_path):

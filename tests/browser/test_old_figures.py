@@ -91,5 +91,5 @@ async def test_each_page_names_what_a_response_lacks(tab, cluster):
         await tab.goto(f"{address(cluster)}/{page}")
         await expect(tab.locator("main"), f"{page}: {ending}").to_contain_text("broker 2")
     await button(tab, "Delete group").click()
-    await expect(tab.get_by_role("dialog")).to_contain_text("at least 1 unread record")
+    await expect(tab.get_by_role("dialog")).to_contain_text("an unknown number of unread records")
     await tab.unroute_all(behavior="ignoreErrors")

@@ -51,7 +51,7 @@ async def test_each_queue_says_why_its_jobs_wait(tab, node):
 
     await tab.goto(f"{address(node)}/topics?topic=why-key&show=partitions")
     await button(tab, "Add partitions").click()
-    await expect(tab.get_by_role("dialog")).to_contain_text("Ordered queues read this topic: why-key.")
+    await expect(tab.get_by_role("dialog")).to_contain_text("lose their order in queue 'why-key'.")
 
 
 async def test_jobs_and_dead_letters_show_their_task_and_settings_their_python_names(tab, node):

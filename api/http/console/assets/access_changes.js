@@ -1,5 +1,6 @@
 // Dialogs that change users, ACLs and quotas.
 
+import { changeOf } from "./consequences.js";
 import { openForm, Outdated, Question } from "./dialog.js";
 import { element, field, select } from "./elements.js";
 import {
@@ -12,8 +13,6 @@ import {
   showField,
   textInput,
 } from "./form.js";
-import { counted } from "./format.js";
-import { lossesOf } from "./losses.js";
 import { call } from "./request.js";
 import { aclText, limitsText, limitText, quotaOwner, userText, words } from "./rule_texts.js";
 
@@ -69,7 +68,8 @@ export function setPassword(user) {
   return openForm({
     title: `New password for ${user}`,
     action: "Set password",
-    fields: field("Password", password, "The old password stops working at once."),
+    fields: field("Password", password),
+    changes: () => [changeOf("updateKraftUserPassword", { user }, { password: "" })],
     async submit() {
       await call("updateKraftUserPassword", { user }, { body: { password: password.value } });
       return `${user} has a new password.`;
@@ -80,24 +80,14 @@ export function setPassword(user) {
 export function deleteUser(user) {
   const keepsRules = checkbox();
 
-  async function* ruleLosses(read) {
-    const { data } = await read("getKafkaAcls", { principal: `User:${user}`, permission: "ALLOW" });
-    if (data.length > 0) yield `${user} loses ${counted(data.length, "ACL")}.`;
-  }
-
   return openForm({
     title: `Delete ${user}`,
     action: "Delete user",
     nameToType: user,
-    fields: [
-      element("p", {}, "The user can no longer log in, and loses its quotas and the ACLs that allow it something."),
-      labelled(keepsRules, "Keep the ACLs and quotas, for a token or a certificate of that name"),
-    ],
+    fields: labelled(keepsRules, "Keep the ACLs and quotas, for a token or a certificate of that name"),
     watched: [keepsRules],
-    preview: async (read) => ({
-      content: !keepsRules.checked && (await lossesOf(read, ruleLosses)),
-      plan: { user, keep_rules: keepsRules.checked || null },
-    }),
+    preview: () => ({ plan: { user, keep_rules: keepsRules.checked || null } }),
+    changes: (plan) => [changeOf("deleteKraftUser", plan)],
     async submit(plan, { isAccepted }) {
       await callUnlessLockedOut("deleteKraftUser", plan, { isAccepted });
       return `User ${user} is deleted.`;
@@ -134,8 +124,8 @@ export function addAcl() {
     return { resource_name: name.value, pattern_type: "LITERAL" };
   }
 
-  async function submit(_plan, { isAccepted }) {
-    const body = {
+  function typedAcl() {
+    return {
       resource_type: kind.value,
       ...resource(),
       principal: user.value.startsWith("User:") ? user.value : `User:${user.value}`,
@@ -143,6 +133,10 @@ export function addAcl() {
       operation: operation.value,
       permission: permission.value,
     };
+  }
+
+  async function submit(_plan, { isAccepted }) {
+    const body = typedAcl();
     await callUnlessLockedOut("createKafkaAcls", { literal: literal.checked || null }, { body, isAccepted });
     return `Added the ACL: ${aclText(body)}.`;
   }
@@ -156,21 +150,20 @@ export function addAcl() {
       field("From address", host, "One IP address. Leave it empty for all addresses."),
       labelled(literal, LITERAL),
     ],
+    changes: () => [changeOf("createKafkaAcls", {}, typedAcl())],
+    asksOnSubmit: true,
     submit,
   });
 }
 
 export function removeAcl({ resource_type, resource_name, pattern_type, principal, host, operation, permission }) {
   const acl = { resource_type, resource_name, pattern_type, principal, host, operation, permission };
-  const effect =
-    permission === "DENY"
-      ? "Other ACLs may then allow what this one denies."
-      : "The permission ends at once, unless another ACL gives it too.";
   return openForm({
     title: `Remove an ACL of ${userText(principal)}`,
     action: "Remove ACL",
     nameToType: principal.replace(/^User:/, ""),
-    fields: [element("p", {}, element("b", {}, aclText(acl))), element("p", {}, effect)],
+    fields: element("p", {}, element("b", {}, aclText(acl))),
+    changes: () => [changeOf("deleteKafkaAcls", acl)],
     async submit(_plan, { isAccepted }) {
       const { data } = await callUnlessLockedOut("deleteKafkaAcls", acl, { isAccepted });
       if (data.length === 0) throw new Error("Nothing was removed: this ACL no longer exists.");
@@ -184,6 +177,8 @@ async function readLimits(read, entity) {
   const { data } = await read("listKraftQuotas");
   return data.find((quota) => JSON.stringify(quota.entity) === JSON.stringify(entity))?.limits ?? {};
 }
+
+const quotaChanges = ({ entity, limits }) => [changeOf("updateKraftQuotas", {}, { data: [{ entity, limits }] })];
 
 /** Changes the limits of an entity, unless they are no longer those that the user has seen `before`. */
 async function changeLimits({ entity, before, limits, literal = false }) {
@@ -251,6 +246,7 @@ export function setQuota() {
     ],
     watched: [kind, name, ...Object.values(inputs)],
     preview,
+    changes: quotaChanges,
     submit,
   });
 }
@@ -267,6 +263,7 @@ export function removeQuota({ entity }) {
       if (Object.keys(before).length === 0) return { content: "This quota no longer exists.", plan: null };
       return { content: `These limits end: ${limitsText(before)}.`, plan: { entity, before, limits } };
     },
+    changes: quotaChanges,
     async submit(plan) {
       await changeLimits(plan);
       return `Removed the quota for ${owner}.`;
@@ -277,16 +274,17 @@ export function removeQuota({ entity }) {
 /** Whether nodes apply the ACLs: `off`, `report` or `on`. */
 export function setControl(control) {
   const texts = {
-    off: "Every client may then do everything.",
+    off: "Nodes ignore the ACLs.",
     report:
       "Nothing is denied. This page lists the requests that would be denied, so that you can add the missing ACLs.",
-    on: "Clients may then do only what the ACLs allow, also on open connections. Use “Report” first to see what would be denied.",
+    on: "Nodes enforce the ACLs. Use “Report” first to see what would be denied.",
   };
   return openForm({
     title: `Set access control to “${control}”`,
     action: "Change",
     isDangerous: true,
     fields: element("p", {}, texts[control]),
+    changes: () => [changeOf("updateKraftAccessControl", {}, { control })],
     async submit() {
       await call("updateKraftAccessControl", {}, { body: { control } });
       return `Access control is set to “${control}”.`;

@@ -2,8 +2,10 @@
 //
 // - It sends what it has shown, once. Its button is off while the preview is out of date, and while a request is under way.
 // - Until the user confirms, Cancel, Escape and leaving the page send nothing. After that it waits, and reports the outcome.
+// - It shows the consequences that the node finds for its `changes`, and asks again if they have changed by then.
 // - What can't be undone is confirmed by typing a name. No key and no click that has opened a dialog also confirms it.
 
+import { gistOf, isDestructive, judge, sentenceList, sentencesOf } from "./consequences.js";
 import { element, isPlainClick, show, visible } from "./elements.js";
 import { checkbox, labelled, textInput } from "./form.js";
 import { announce, errorNotice, notice } from "./notices.js";
@@ -19,6 +21,14 @@ export class Question extends Error {
     super(message);
     this.label = label;
     this.nameToType = nameToType;
+  }
+}
+
+/** Asks about consequences that the user has not seen yet. */
+class ConsequenceQuestion extends Question {
+  constructor(sentences, answer) {
+    super(sentences.join(" "), answer);
+    this.sentences = sentences;
   }
 }
 
@@ -42,10 +52,13 @@ export function closeDialogs() {
  *   request that changes nothing, and ends when its result is no longer needed.
  * `preview(read)` returns `{content, plan, title?}`: what would happen, and what `submit` needs to do exactly that. A
  *   `plan` of null means that there is nothing to do. It runs again when one of the controls in `watched` is edited.
+ * `changes(plan)` returns the requests that `submit` will send, each made by `changeOf`. Their consequences stand below the
+ *   preview. With `asksOnSubmit`, they come as a question instead, for a form whose values decide whether there are any.
+ *   The button is off for a change that the node would refuse, unless `sendsInvalid`.
  * `submit(plan, {isAccepted, onProgress})` makes the change, and returns the sentence that reports it. If it has changed
  *   nothing, it throws, and the dialog stays. `isAccepted` says that the user has accepted its `Question`.
  * `action` names the button. Without one, the dialog only shows something. `dismissal` is another word for Cancel.
- * `nameToType` is for a change that can't be undone.
+ * `nameToType` is for a change that can't be undone. `nameIfDestructive` must be typed only if a consequence is destructive.
  * `buttons` stand before Cancel. So do `others`, each `[label, open]`, which lead to another dialog that ends this one too.
  */
 export function openForm({
@@ -53,9 +66,13 @@ export function openForm({
   fields,
   preview = null,
   watched = [],
+  changes = null,
+  asksOnSubmit = false,
+  sendsInvalid = false,
   action,
   submit,
   nameToType = null,
+  nameIfDestructive = null,
   isDangerous = nameToType !== null,
   buttons = [],
   others = [],
@@ -85,8 +102,13 @@ export function openForm({
   );
   const dialog = element("dialog", { class: isWide && "is-wide", "aria-label": name, onclick: onClick }, form);
 
+  const showsConsequences = changes !== null && !asksOnSubmit;
+  const hasPreview = preview !== null || showsConsequences;
   let reading = new AbortController();
   let plan = null;
+  let seen = []; // the consequences that the dialog has shown
+  let hasAskedConsequences = false;
+  let isOwnQuestion = false; // whether the question on display is one of `submit`
   let isSending = false;
   let isDone = false;
   let hasUnsavedText = false;
@@ -95,7 +117,7 @@ export function openForm({
     controls.disabled = isSending;
     actions.disabled = isSending;
     button.disabled = plan === null;
-    button.className = isDangerous || question.hasChildNodes() ? "danger" : "primary";
+    button.className = isDangerous || isDestructive(seen) || question.hasChildNodes() ? "danger" : "primary";
     show(progress, isSending && "Waiting for the cluster…");
   }
 
@@ -105,7 +127,8 @@ export function openForm({
     reading = new AbortController();
     const { signal } = reading;
     plan = null;
-    show(question);
+    seen = [];
+    withdrawQuestion();
     update();
     if (place.hasChildNodes()) place.classList.add("is-stale");
     else show(place, element("p", { class: "muted" }, "Loading…"));
@@ -132,7 +155,7 @@ export function openForm({
 
   function showFields(made) {
     show(contents, made);
-    if (preview) readInto(previewed, loadPreview);
+    if (hasPreview) readInto(previewed, loadPreview);
     else plan = {};
     update();
     (
@@ -145,18 +168,54 @@ export function openForm({
   async function loadPreview(read, signal) {
     const invalid = watched.find((control) => control.willValidate && !control.validity.valid);
     if (invalid) return show(previewed, invalidNote(invalid));
-    const made = await preview(read);
+    const made = preview ? await preview(read) : { plan: {} };
+    const { consequences, invalid: refusals } = await judge(
+      read,
+      showsConsequences && made.plan ? changes(made.plan) : [],
+    );
     signal.throwIfAborted();
-    show(previewed, made.content);
+    seen = consequences;
+    show(
+      previewed,
+      made.content,
+      refusals.length > 0 && notice("bad", refusals[0].message),
+      sentenceList(sentencesOf(seen)),
+      nameIfDestructive !== null && isDestructive(seen) && nameField(nameIfDestructive),
+    );
     show(heading, made.title ?? title);
     dialog.ariaLabel = heading.textContent;
-    plan = made.plan;
+    plan = refusals.length === 0 || sendsInvalid ? made.plan : null;
+  }
+
+  /** Throws a question unless the user has seen the present consequences. Counts that keep moving are asked about once. */
+  async function confirmConsequences() {
+    const read = (operation, parameters, body) => call(operation, parameters, { body, isRead: true });
+    const { consequences } = await judge(read, changes(plan));
+    const sentences = sentencesOf(consequences);
+    const isSame = hasAskedConsequences
+      ? gistOf(consequences) === gistOf(seen)
+      : sentences.join() === sentencesOf(seen).join();
+    if (isSame || consequences.length === 0) return;
+    const isNews = showsConsequences || hasAskedConsequences;
+    seen = consequences;
+    hasAskedConsequences = true;
+    throw new ConsequenceQuestion(isNews ? ["This has changed meanwhile.", ...sentences] : sentences, {
+      label: isNews ? "Do it, even if the counts change again" : "Accept this",
+      nameToType: asksOnSubmit && isDestructive(consequences) ? nameIfDestructive : null,
+    });
+  }
+
+  function withdrawQuestion() {
+    if (hasAskedConsequences) seen = [];
+    hasAskedConsequences = false;
+    isOwnQuestion = false;
+    show(question);
   }
 
   /** An edit takes back the preview and the question, which were about other values. */
   function onEdit({ target }) {
     hasUnsavedText ||= target.matches("textarea");
-    show(question);
+    withdrawQuestion();
     if (watched.includes(target)) readInto(previewed, loadPreview, PREVIEW_AFTER_MS);
     update();
   }
@@ -170,7 +229,8 @@ export function openForm({
     update();
     try {
       const onProgress = (text) => show(progress, text);
-      const outcome = await submit(plan, { isAccepted: question.hasChildNodes(), onProgress });
+      if (changes) await confirmConsequences();
+      const outcome = await submit(plan, { isAccepted: isOwnQuestion, onProgress });
       if (outcome) announce(outcome);
       finish();
     } catch (error) {
@@ -186,12 +246,14 @@ export function openForm({
     if (!dialog.open) return announce(`${name}: ${isQuestion ? "Nothing was changed. " : ""}${error.message}`, "bad");
     if (isQuestion) return ask(error);
     show(problem, notice("bad", error.message)).scrollIntoView({ block: "nearest" });
-    if (preview && error.status === CONFLICT) readInto(previewed, loadPreview);
+    if (hasPreview && error.status === CONFLICT) readInto(previewed, loadPreview);
   }
 
-  function ask({ message, label, nameToType }) {
+  function ask(asked) {
+    const { message, sentences = [message], label, nameToType } = asked;
+    isOwnQuestion = !(asked instanceof ConsequenceQuestion);
     const answer = nameToType ? nameField(nameToType) : labelled(checkbox({ required: true }), label);
-    show(question, element("div", { role: "alert" }, notice("warning", message)), answer);
+    show(question, element("div", { role: "alert" }, sentenceList(sentences)), answer);
     update();
     answer.querySelector("input").focus();
   }

@@ -2,12 +2,12 @@
 
 import { pageAddress, queueAddress, recordAddress, topicAddress } from "./addresses.js";
 import { COLOURS, createChart, lastHour } from "./chart.js";
+import { changeOf } from "./consequences.js";
 import { openForm } from "./dialog.js";
 import { badge, element, pageHead, show, trail } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { count, duration } from "./format.js";
 import { growthText, pointsOf } from "./lags.js";
-import { groupLosses, previewDeletion } from "./losses.js";
 import { notice } from "./notices.js";
 import { resetOffsets } from "./offset_reset.js";
 import { call } from "./request.js";
@@ -34,18 +34,16 @@ export function stateBadge(state) {
   return badge(state.toLowerCase().replaceAll("_", " "), STATES[state] ?? "warning");
 }
 
-/** The buttons that reset a group's offsets and delete it. `topics()` returns the topic of each of its partitions, and `losses(read, group)` counts for the deletion. */
-export function groupActions(group, { topics, noun, text, losses = groupLosses, onReset, onDelete }) {
-  const reset = async () =>
-    (await resetOffsets(group, [...new Set(topics())], { isQueue: noun === "queue" })) && onReset?.();
+/** The buttons that reset a group's offsets and delete it. `topics()` returns the topic of each of its partitions. */
+export function groupActions(group, { topics, noun, text, onReset, onDelete }) {
+  const reset = async () => (await resetOffsets(group, [...new Set(topics())])) && onReset?.();
   const deletion = {
     title: `Delete ${group}`,
     action: `Delete ${noun}`,
     nameToType: group,
     fields: element("p", {}, text),
-    preview: (read) => previewDeletion(read, (read) => losses(read, group)),
-    async submit({ countAgain }, { isAccepted }) {
-      await countAgain(isAccepted);
+    changes: () => [changeOf("deleteKafkaConsumerGroup", { group })],
+    async submit() {
       await call("deleteKafkaConsumerGroup", { group });
       return `${group} is deleted.`;
     },

@@ -1,6 +1,7 @@
 // Dialogs that retry, resend and discard dead letters. Each is bound to the cursor of its dry run, and so leaves alone
 // the dead letters that come while it is open.
 
+import { changeOf } from "./consequences.js";
 import { openForm } from "./dialog.js";
 import { element } from "./elements.js";
 import { checkbox, labelled } from "./form.js";
@@ -50,7 +51,8 @@ function discardLetter(group, letters) {
     title: `Discard dead letter ${letters[0].offset} of ${group}`,
     action: "Discard",
     nameToType: group,
-    fields: element("p", {}, "Its job can't be retried after that. The record stays in the dead-letter queue."),
+    fields: element("p", {}, "The record stays in the dead-letter queue."),
+    changes: () => [changeOf(OPERATION, { group }, { letters, discard: true })],
     submit: () => clear(group, { letters, discard: true }),
   });
 }
@@ -61,7 +63,7 @@ export function clearLetters(group, { filters = {}, discard = false, subject = n
   const isAll = Object.keys(filters).length === 0;
   const resend = checkbox();
   const effect = discard
-    ? "Their jobs can't be retried after that. The records stay in the dead-letter queue."
+    ? "The records stay in the dead-letter queue."
     : `Their original records become jobs of ${group} again. Other readers of the topics see nothing new.`;
 
   /** Returns how many dead letters the dry run covers, and the newest of them if the user may read them. */
@@ -100,6 +102,7 @@ export function clearLetters(group, { filters = {}, discard = false, subject = n
     ],
     watched: [resend],
     preview,
+    changes: (body) => [changeOf(OPERATION, { group }, body)],
     submit: (body, { onProgress }) => clear(group, body, { resends: resend.checked, onProgress }),
   });
 }

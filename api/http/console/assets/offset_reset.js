@@ -1,11 +1,10 @@
 // Resets the offsets of a group. The reset is bound to the rows of its preview, so it does no more than those show.
 
+import { changeOf } from "./consequences.js";
 import { openForm } from "./dialog.js";
 import { element, field, select } from "./elements.js";
 import { columns, requiredSelect, showField } from "./form.js";
 import { count, counted, timeOfInput, timeZone } from "./format.js";
-import { lossesOf, seekLosses } from "./losses.js";
-import { notice } from "./notices.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
 
@@ -23,7 +22,7 @@ const ALL = "";
 const changes = (row) => row.old_offset !== row.new_offset || row.replayed_count > 0 || row.dead_count > 0;
 
 /** `topics`: those that the group has committed. Returns whether the offsets were reset. */
-export function resetOffsets(group, topics, { isQueue }) {
+export function resetOffsets(group, topics) {
   const topic = select({}, [[ALL, "All topics of the group"], ...topics], ALL);
   const target = requiredSelect({ autofocus: true, oninput: showTarget }, TARGETS);
   const number = (properties) =>
@@ -63,8 +62,6 @@ export function resetOffsets(group, topics, { isQueue }) {
     const content = [
       element("p", {}, `${count(moves.length)} of ${counted(data.length, "partition")} would change:`),
       moveTable(moves),
-      effectNotice(moves, isQueue),
-      isQueue && (await lossesOf(read, (read) => seekLosses(read, group, moves))),
     ];
     return { content, plan: { offsets: moves.map(boundOffset) } };
   }
@@ -78,6 +75,7 @@ export function resetOffsets(group, topics, { isQueue }) {
     fields: columns(field("Topic", topic), field("Read again from", target), Object.values(places)),
     watched: [topic, target, ...Object.values(inputs)],
     preview,
+    changes: (body) => [changeOf(OPERATION, { group }, body)],
     async submit(body) {
       await call(OPERATION, { group }, { body });
       return `The offsets of ${group} are reset in ${counted(body.offsets.length, "partition")}.`;
@@ -103,17 +101,4 @@ function moveTable(moves) {
   });
   table.setRows(moves);
   return table.root;
-}
-
-function effectNotice(moves, isQueue) {
-  const sentence = (name, verb, noun, rest = "") => {
-    const total = moves.reduce((sum, row) => sum + (row[name] ?? 0), 0);
-    return total > 0 && `This ${verb} ${counted(total, noun)}${rest}.`;
-  };
-  const sentences = [
-    sentence("skipped_count", "skips", isQueue ? "unfinished job" : "unread record"),
-    sentence("replayed_count", isQueue ? "runs" : "reads", isQueue ? "finished job" : "record", " again"),
-    sentence("dead_count", "clears", "dead letter"),
-  ].filter(Boolean);
-  return sentences.length > 0 && notice("warning", sentences.join(" "));
 }

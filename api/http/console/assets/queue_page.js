@@ -8,7 +8,6 @@ import { element, pageHead, pane, show, tabs, trail } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { count, counted, duration, rate } from "./format.js";
 import { groupActions } from "./group_page.js";
-import { queueLosses } from "./losses.js";
 import { notice } from "./notices.js";
 import { createJobs } from "./queue_jobs.js";
 import { perMinute, queueBadge, reasonsToWait } from "./queue_states.js";
@@ -100,7 +99,6 @@ function createSettingsTab(group, route, queue) {
       topics,
       noun: "queue",
       text,
-      losses: queueLosses,
       onDelete: () => route.go(pageAddress("queues")),
     }),
   );

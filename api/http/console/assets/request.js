@@ -75,6 +75,8 @@ async function lostStream(error) {
   throw new RequestError(0, { message: "The connection to the node was lost." });
 }
 
+export const methodOf = (operation) => OPERATIONS[operation][0];
+
 /** The address of an operation, for `curl` and links. */
 export function addressOf(operation, parameters = {}) {
   const left = { ...parameters };
@@ -89,7 +91,7 @@ export function addressOf(operation, parameters = {}) {
 }
 
 async function send(operation, parameters, { body, signal, isRead, accept = "application/json" }) {
-  const method = OPERATIONS[operation][0];
+  const method = methodOf(operation);
   const mayRepeat = isRead ?? method === "GET";
   const address = addressOf(operation, parameters);
   const { authorization } = login.get();

@@ -45,7 +45,7 @@ export function quotaOwner({ entity }) {
 /** `write 1.25 MB/s`. A `value` of null is no limit. */
 export function limitText(key, value) {
   const [name, format] = LIMITS[key];
-  return `${name} ${value === null ? "unlimited" : format(value)}`;
+  return `${name} ${value === null ? "not set" : format(value)}`;
 }
 
 export function limitsText(limits) {

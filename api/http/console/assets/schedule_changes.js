@@ -1,5 +1,6 @@
 // Dialogs that create a schedule, cancel one, and write its record now.
 
+import { changeOf } from "./consequences.js";
 import { openForm, Question } from "./dialog.js";
 import { element, field, select } from "./elements.js";
 import { columns, nameInput, requiredSelect, showField, textInput } from "./form.js";
@@ -147,7 +148,7 @@ export function cancelSchedule(topic, shown) {
     action: "Cancel it",
     dismissal: "Keep it",
     nameToType: topic,
-    fields: element("p", {}, `It will write no further record to ${topic}. This cannot be undone.`),
+    changes: () => [changeOf("cancelKraftSchedule", name)],
     async submit() {
       // A user may cancel a schedule without the permission to read it.
       const found = await call("getKraftSchedule", name).catch((error) =>

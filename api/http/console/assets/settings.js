@@ -1,10 +1,10 @@
 // The settings of a topic, a queue or a node, each with its meaning: the changed and the common ones first, those without effect folded away.
 
+import { changeOf } from "./consequences.js";
 import { openForm, Question } from "./dialog.js";
 import { badge, element, field, searchBox, select, show } from "./elements.js";
 import { checkbox, labelled, textInput, watchEdits } from "./form.js";
 import { bytes, counted, duration } from "./format.js";
-import { settingLosses } from "./losses.js";
 import { attempt } from "./notices.js";
 import { prose } from "./prose.js";
 import { call } from "./request.js";
@@ -36,14 +36,7 @@ const SOURCES = {
 export function createTopicSettings(topic, actions) {
   return createSettings({
     actions,
-    scopes: [
-      {
-        source: "DYNAMIC_TOPIC_CONFIG",
-        topic,
-        alter: (body) => call("updateKafkaTopicConfigBatch", { topic }, { body }),
-        preview: (read, query) => read("previewKraftTopicRetention", { topic, ...query }),
-      },
-    ],
+    scopes: [{ source: "DYNAMIC_TOPIC_CONFIG", operation: "updateKafkaTopicConfigBatch", parameters: { topic } }],
     common: [
       "cleanup.policy",
       "retention.ms",
@@ -61,7 +54,7 @@ export function createQueueSettings(group, actions) {
   const source = "DYNAMIC_GROUP_CONFIG";
   return createSettings({
     actions,
-    scopes: [{ source, alter: (body) => call("updateKafkaGroupConfigBatch", { group }, { body }) }],
+    scopes: [{ source, operation: "updateKafkaGroupConfigBatch", parameters: { group } }],
     common: [
       "share.delivery.count.limit",
       "share.retry.delays.ms",
@@ -86,13 +79,14 @@ export function createNodeSettings(broker_id) {
       {
         text: "All nodes",
         source: "DYNAMIC_DEFAULT_BROKER_CONFIG",
-        alter: (body) => call("updateKafkaClusterConfigs", {}, { body }),
-        preview: (read, query) => read("previewKraftClusterRetention", query),
+        operation: "updateKafkaClusterConfigs",
+        parameters: {},
       },
       {
         text: `Node ${broker_id} only`,
         source: "DYNAMIC_BROKER_CONFIG",
-        alter: (body) => call("updateKafkaBrokerConfigs", { broker_id }, { body }),
+        operation: "updateKafkaBrokerConfigs",
+        parameters: { broker_id },
       },
     ],
     common: [
@@ -266,22 +260,25 @@ function change(setting, scopes, readSettings) {
     show(reading, understood === input.value ? unitHint : understood);
   }
 
-  /** Asks if the change would delete records, or replace a value that the user has not seen. */
-  async function askFirst(chosen, wanted) {
-    const [settings, losses] = await Promise.all([readSettings(), settingLosses(chosen, name, wanted)]);
-    const present = settings.find((one) => one.name === name)?.value ?? null;
-    const changed = present === value ? "" : `Someone has changed ${name} to “${present ?? ""}” meanwhile. `;
-    if (losses) throw new Question(changed + losses, { nameToType: chosen.topic ?? name });
-    if (changed) throw new Question(changed, { label: "Replace that value" });
+  const chosenScope = () => (useDefault.checked ? own : scopes[scope.selectedIndex]);
+  const alteration = () => ({
+    data: [useDefault.checked ? { name, operation: "DELETE" } : { name, value: typedValue() }],
+  });
+
+  /** Asks if the change would replace a value that the user has not seen. */
+  async function checkUnchanged() {
+    const present = (await readSettings()).find((one) => one.name === name)?.value ?? null;
+    if (present !== value)
+      throw new Question(`Someone has changed ${name} to “${present ?? ""}” meanwhile.`, {
+        label: "Replace that value",
+      });
   }
 
   async function submit(_plan, { isAccepted }) {
-    const chosen = useDefault.checked ? own : scopes[scope.selectedIndex];
-    const wanted = useDefault.checked ? { name, operation: "DELETE" } : { name, value: typedValue() };
     if (setting.is_sensitive && !useDefault.checked && !isEdited())
       throw new Error("The present value is hidden. Enter a new one, or cancel to keep it.");
-    if (!isAccepted) await askFirst(chosen, wanted.value ?? "default");
-    await chosen.alter({ data: [wanted] }).catch((error) => {
+    if (!isAccepted) await checkUnchanged();
+    await call(chosenScope().operation, chosenScope().parameters, { body: alteration() }).catch((error) => {
       throw error.status === 400 && unitHint ? new Error(`${error.message}. ${unitHint}`) : error;
     });
     return `${name} is changed.`;
@@ -299,6 +296,9 @@ function change(setting, scopes, readSettings) {
       element("p", { class: "muted" }, "Default: ", element("code", {}, valueText(name, byDefault) || "none")),
       own && labelled(useDefault, "Use the default"),
     ],
+    changes: () => [changeOf(chosenScope().operation, chosenScope().parameters, alteration())],
+    asksOnSubmit: true,
+    nameIfDestructive: scopes[0].parameters.topic ?? scopes[0].parameters.group ?? name,
     submit,
   });
 }

@@ -2,6 +2,7 @@
 
 import { subjectAddress } from "./addresses.js";
 import { copyButton } from "./clipboard.js";
+import { changeOf } from "./consequences.js";
 import { openForm, Question } from "./dialog.js";
 import { createDifferences } from "./differences.js";
 import { element, field, select, show } from "./elements.js";
@@ -70,13 +71,11 @@ export function createSubjectView(subject, route, signal, { onDelete }) {
     }
 
     async function remove() {
-      const text =
-        "Records that were written with it can still be read. Producers that do not register schemas themselves can no longer use it.";
       const isDone = await openForm({
         title: `Delete version ${shown.version} of ${subject}`,
         action: "Delete version",
         nameToType: subject,
-        fields: element("p", {}, text),
+        changes: () => [changeOf("deleteSubjectVersion", { subject, version: shown.version })],
         async submit() {
           await call("deleteSubjectVersion", { subject, version: shown.version });
           return `Version ${shown.version} of ${subject} is deleted.`;
@@ -133,7 +132,9 @@ export function createSubjectView(subject, route, signal, { onDelete }) {
       }
 
       const fields = field("Level", chosen, meaning);
-      if (await openForm({ title: `Compatibility of ${subject}`, fields, action: "Save", submit })) load();
+      const changes = () => [changeOf("updateSubjectConfig", { subject }, { compatibility: chosen.value })];
+      const title = `Compatibility of ${subject}`;
+      if (await openForm({ title, fields, action: "Save", watched: [chosen], changes, submit })) load();
     }
 
     return tiles([

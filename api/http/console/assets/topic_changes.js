@@ -1,10 +1,10 @@
 // Dialogs that create, grow, trim and delete topics.
 
+import { changeOf } from "./consequences.js";
 import { openForm, Outdated } from "./dialog.js";
 import { element, field, select } from "./elements.js";
 import { columns, textInput } from "./form.js";
 import { count, counted } from "./format.js";
-import { lossesOf, plannedLosses, previewDeletion, topicLosses } from "./losses.js";
 import { notice } from "./notices.js";
 import { call } from "./request.js";
 
@@ -41,6 +41,14 @@ export async function createTopic() {
     ...(retention.value ? [{ name: "retention.ms", value: retention.value }] : []),
     ...(policy.value ? [{ name: "cleanup.policy", value: policy.value }] : []),
   ];
+
+  function newTopic() {
+    const body = { topic_name: name.value, configs: configs() };
+    if (partitions.value) body.partitions_count = Number(partitions.value);
+    if (replicas.value) body.replication_factor = Number(replicas.value);
+    return body;
+  }
+
   const isDone = await openForm({
     title: "Create topic",
     action: "Create",
@@ -53,25 +61,14 @@ export async function createTopic() {
       columns(field("Keep records for", retention), field("Cleanup policy", policy)),
       element("p", { class: "muted" }, "The topic's page has all other settings."),
     ],
+    changes: () => [changeOf("createKafkaTopic", {}, newTopic())],
+    asksOnSubmit: true,
     async submit() {
-      const body = { topic_name: name.value, configs: configs() };
-      if (partitions.value) body.partitions_count = Number(partitions.value);
-      if (replicas.value) body.replication_factor = Number(replicas.value);
-      await call("createKafkaTopic", {}, { body });
+      await call("createKafkaTopic", {}, { body: newTopic() });
       return `${name.value} is ready.`;
     },
   });
   return isDone ? name.value : null;
-}
-
-/** The ordered queues that read the topic, as far as the user may see them. */
-async function* orderLosses(read, topic) {
-  const { data } = await read("listKraftShareGroups");
-  const ordered = data.filter((row) => row.is_ordered).map((row) => row.share_group_id);
-  const queues = await Promise.all(ordered.map((group) => read("getKraftShareGroup", { group })));
-  const names = ordered.filter((_, index) => queues[index].partitions.some((row) => row.topic_name === topic));
-  if (names.length > 0)
-    yield `Ordered queues read this topic: ${names.join(", ")}. Keys will move, so their unfinished jobs lose their order. To keep it, stop the producers and let those jobs finish first.`;
 }
 
 /** Throws if the topic is no longer the one that a preview has shown. */
@@ -86,26 +83,17 @@ export function growTopic(topic) {
 
   async function preview(read) {
     const { topic_id, partitions_count } = await read("getKafkaTopic", { topic });
-    const content = [
-      element("p", {}, `${topic} has ${counted(partitions_count, "partition")} now.`),
-      await lossesOf(read, (read) => orderLosses(read, topic)),
-    ];
+    const content = element("p", {}, `${topic} has ${counted(partitions_count, "partition")} now.`);
     wanted.min = partitions_count + 1;
-    return { content, plan: { topic_id } };
+    return { content, plan: { topic_id, partitions_count: partitions_count + 1 } };
   }
 
   return openForm({
     title: `Add partitions to ${topic}`,
     action: "Add partitions",
-    fields: [
-      field("Total partitions", wanted, "The number can't be reduced."),
-      element(
-        "p",
-        { class: "muted" },
-        "Records with a key may go to another partition from then on, so the order of a key's records can break.",
-      ),
-    ],
+    fields: field("Total partitions", wanted, "The number can't be reduced."),
     preview,
+    changes: ({ partitions_count }) => [changeOf("updatePartitionCountKafkaTopic", { topic }, { partitions_count })],
     async submit({ topic_id }) {
       await checkSameTopic(topic, topic_id);
       await call("updatePartitionCountKafkaTopic", { topic }, { body: { partitions_count: wanted.valueAsNumber } });
@@ -140,20 +128,16 @@ async function previewTrim(read, topic, endOf) {
     partition_id: row.partition_id,
     before_offset: endOf(row),
   }));
-  // The markers of transactions and the holes of compaction take offsets too.
-  const offsetsCount = trimmed.reduce((sum, row) => sum + endOf(row) - row.log_start_offset, 0);
   const keptCount = trimmed.reduce((sum, row) => sum + row.high_watermark - endOf(row), 0);
-
-  async function* losses(read) {
-    if (settings.get("deletion.protection") === "true")
-      yield "This topic has deletion.protection, but that does not protect its records.";
-    const where = trimmed.length === 1 ? `partition ${trimmed[0].partition_id}` : counted(trimmed.length, "partition");
-    yield `This deletes up to ${counted(offsetsCount, "record")}, and leaves ${count(keptCount)} in ${where}.`;
-    yield* plannedLosses(read, { partitions });
-  }
-
-  return { content: await lossesOf(read, losses), plan: { topic_id, partitions } };
+  const where = trimmed.length === 1 ? `partition ${trimmed[0].partition_id}` : counted(trimmed.length, "partition");
+  const content = element("p", {}, `This leaves ${counted(keptCount, "record")} in ${where}.`);
+  return { content, plan: { topic_id, partitions } };
 }
+
+const trimChanges = ({ partitions }) =>
+  partitions.map(({ topic_name, partition_id, before_offset }) =>
+    changeOf("trimKafkaPartition", { topic: topic_name, partition: partition_id }, { before_offset }),
+  );
 
 /** Trims to the offsets of the preview, so records that were written since then stay. */
 async function trim(topic, { topic_id, partitions }) {
@@ -189,6 +173,7 @@ export function trimPartition(topic, { partition_id, log_start_offset, high_wate
     watched: [before],
     preview: (read) =>
       previewTrim(read, topic, (row) => (row.partition_id === partition_id ? before.valueAsNumber : 0)),
+    changes: trimChanges,
     async submit(plan) {
       await trim(topic, plan);
       return `The records of ${topic}-${partition_id} before offset ${count(plan.partitions[0].before_offset)} are deleted.`;
@@ -207,6 +192,7 @@ export function emptyTopic(topic) {
       "The topic, its settings and its offsets stay, and so do records that are written from now on. Deleted records cannot be restored.",
     ),
     preview: (read) => previewTrim(read, topic, (row) => row.high_watermark),
+    changes: trimChanges,
     async submit(plan) {
       await trim(topic, plan);
       return `The records of ${topic} are deleted.`;
@@ -215,22 +201,15 @@ export function emptyTopic(topic) {
 }
 
 export function deleteTopic(topic) {
-  async function preview(read) {
-    const [{ topic_id }, settings] = await Promise.all([read("getKafkaTopic", { topic }), readSettings(read, topic)]);
-    if (settings.get("deletion.protection") === "true")
-      return refusal(`${topic} is protected from deletion. First change its setting deletion.protection to false.`);
-    return previewDeletion(read, (read) => topicLosses(read, topic), { topic_id });
-  }
-
   return openForm({
     title: `Delete ${topic}`,
     action: "Delete topic",
     nameToType: topic,
     fields: element("p", {}, "The topic and all its records are deleted on every node. They cannot be restored."),
-    preview,
-    async submit({ topic_id, countAgain }, { isAccepted }) {
+    preview: async (read) => ({ plan: await read("getKafkaTopic", { topic }) }),
+    changes: ({ topic_id }) => [changeOf("deleteKafkaTopic", { topic, topic_id })],
+    async submit({ topic_id }) {
       await checkSameTopic(topic, topic_id);
-      await countAgain(isAccepted);
       await call("deleteKafkaTopic", { topic, topic_id });
       return `${topic} is deleted.`;
     },

@@ -1,6 +1,7 @@
 // Transactional ids, or the one that the address names, and the transactions that hang.
 
 import { pageAddress } from "./addresses.js";
+import { changeOf } from "./consequences.js";
 import { openForm } from "./dialog.js";
 import { badge, choice, element, pageHead, show } from "./elements.js";
 import { keepLoaded, tiles } from "./figures.js";
@@ -114,7 +115,9 @@ function hangingNotice(one, onAborted) {
   const abortion = () => ({
     whose: `producer ${producer_id} in ${partitionName(one)}`,
     nameToType: topic,
-    send: () => call("abortKraftHangingTransaction", { topic, partition }, { body: { producer_id } }),
+    operation: "abortKraftHangingTransaction",
+    parameters: { topic, partition },
+    body: { producer_id },
   });
   return notice(
     "bad",
@@ -133,14 +136,15 @@ function hangingNotice(one, onAborted) {
 /** `describe()` returns the transaction that the page shows at the time of the click, and how to abort it. */
 function abortButton(describe, onAborted) {
   async function onclick() {
-    const { whose, nameToType, send } = describe();
+    const { whose, nameToType, operation, parameters, body } = describe();
     const isDone = await openForm({
       title: `Abort the transaction of ${whose}`,
       action: "Abort",
       nameToType,
-      fields: element("p", {}, "Readers of committed records will skip its records. This cannot be undone."),
+      fields: element("p", {}, "This cannot be undone."),
+      changes: () => [changeOf(operation, parameters, body)],
       async submit() {
-        await send();
+        await call(operation, parameters, { body });
         return `The transaction of ${whose} is aborted.`;
       },
     });
@@ -156,7 +160,8 @@ function openOne(root, transactional_id) {
   const abortion = ({ start_timestamp }) => ({
     whose: transactional_id,
     nameToType: transactional_id,
-    send: () => call("abortKraftTransaction", { transactional_id, start_timestamp }),
+    operation: "abortKraftTransaction",
+    parameters: { transactional_id, start_timestamp },
   });
   const abort = abortButton(
     () => abortion(shown),

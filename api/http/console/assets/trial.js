@@ -8,7 +8,6 @@ import { openForm } from "./dialog.js";
 import { element, field, select, show } from "./elements.js";
 import { textInput } from "./form.js";
 import { indented, isJson } from "./json_text.js";
-import { groupLosses, previewDeletion, queueLosses, topicLosses } from "./losses.js";
 import { errorNotice } from "./notices.js";
 import { prose } from "./prose.js";
 import { fetchAsUser } from "./request.js";
@@ -16,35 +15,27 @@ import { plainType, resolve, sampleOf } from "./schema_text.js";
 
 const SHOWN_MAX = 200_000;
 const JSON_TYPE = "application/json";
-/**
- * The paths of the operations that can destroy something without DELETE. A setting can shorten a topic's retention, and
- * a commit can skip records.
- */
-const DESTRUCTIVE =
-  /[:/](trim|reset|commit|delete|abort|cancel|cancel-key|recover|take-over|repair)$|configs\b|dead-letters:retry$/;
-const LOSSES = {
-  deleteKafkaTopic: topicLosses,
-  deleteKafkaConsumerGroup: anyGroupLosses,
-  deleteKraftShareGroup: queueLosses,
-};
+/** The fields of a body that name a topic, group, user or node, or hold a secret. */
+const NAMING = /topic|group|subject|path|resource_name|user|principal|owner|replicas$|broker|node|leader|password|verifiers/;
 
-/** This operation deletes a queue too. */
-async function* anyGroupLosses(read, group) {
-  yield* groupLosses(read, group);
-  yield* queueLosses(read, group);
+/** For `JSON.stringify`: empties those fields of an example, because its names may be real. */
+function withoutNames(key, value) {
+  if (!NAMING.test(key) || typeof value === "boolean") return value;
+  if (typeof value === "string") return "";
+  if (Array.isArray(value)) return [];
+  return typeof value === "object" ? {} : null;
 }
 
 /** `signal` aborts when the user leaves the page. */
 export function createTrial(operation, document, signal) {
   const isWrite = operation.method !== "GET";
-  const isDestructive = operation.method === "DELETE" || (isWrite && DESTRUCTIVE.test(operation.path));
   const parameters = (operation.parameters ?? [])
     .map((one) => resolve(one, document))
-    .map((one) => ({ ...one, input: inputOf(one, isDestructive) }));
+    .map((one) => ({ ...one, input: inputOf(one) }));
   const [mediaType, content] = bodyOf(operation);
   const example =
     content && (content.example ?? (mediaType.endsWith("json") ? sampleOf(content.schema, document) : ""));
-  const text = typeof example === "string" ? example : JSON.stringify(example, null, 2);
+  const text = typeof example === "string" ? example : JSON.stringify(example, withoutNames, 2);
   const body =
     content &&
     element("textarea", {
@@ -57,7 +48,7 @@ export function createTrial(operation, document, signal) {
   const answer = element("div", { role: "status" });
   const button = element(
     "button",
-    { class: isDestructive ? "danger" : "primary", onclick: (event) => event.detail > 1 && event.preventDefault() },
+    { class: "primary", onclick: (event) => event.detail > 1 && event.preventDefault() },
     isWrite ? "Send: this changes the cluster" : "Send",
   );
   let receiving = null;
@@ -129,21 +120,21 @@ export function createTrial(operation, document, signal) {
     }
   }
 
-  /** The user types the name of the request's first object, such as its topic. */
+  /** For a destructive request, the user types the name of its first object, such as its topic. */
   function confirmAndSend(sent) {
-    const name = asked.find((one) => one.in === "path")?.input.value;
-    const losses = LOSSES[operation.operationId] ?? (() => []);
+    const { method, body } = sent.options;
+    const change = { method, path: sent.address, body: body && isJson(body) ? body : undefined };
     return openForm({
       title: operation.summary,
       action: "Send",
-      nameToType: name ?? operation.operationId,
+      nameIfDestructive: asked.find((one) => one.in === "path")?.input.value ?? operation.operationId,
       fields: [
-        element("p", {}, "This request changes the real cluster, and the console cannot undo it."),
-        element("pre", { class: "wrapped" }, `${operation.method} ${sent.address}\n${sent.options.body ?? ""}`.trim()),
+        element("p", {}, "This request goes to the real cluster, and the console cannot undo it."),
+        element("pre", { class: "wrapped" }, `${method} ${sent.address}\n${body ?? ""}`.trim()),
       ],
-      preview: (read) => previewDeletion(read, (read) => losses(read, name)),
-      async submit({ countAgain }, { isAccepted }) {
-        await countAgain(isAccepted);
+      changes: () => [change],
+      sendsInvalid: true,
+      async submit() {
         const { isOk, status, received } = await exchange(sent);
         if (!isOk) throw new Error(`${status}: ${received}`);
         return `${operation.method} ${sent.address}: ${status}`;
@@ -153,7 +144,7 @@ export function createTrial(operation, document, signal) {
 
   function send(event) {
     event.preventDefault();
-    if (isDestructive) return confirmAndSend(request());
+    if (isWrite) return confirmAndSend(request());
     exchange(request()).catch((error) => error.name === "AbortError" || answer.append(errorNotice(error)));
   }
 
@@ -189,15 +180,16 @@ function bodyOf(operation) {
   return contents.find(([mediaType]) => mediaType === JSON_TYPE) ?? contents[0] ?? [null, null];
 }
 
-/** A destructive operation starts without the example's name, which may be that of a real topic. */
-function inputOf({ name, schema = {}, required, example, in: place }, isDestructive) {
+/** A name in the path starts empty, because that of the example may be real. */
+function inputOf({ name, schema = {}, required, example, in: place }) {
   const hint = schema.default === undefined ? "" : String(schema.default);
   if (schema.type === "boolean") return select({ name }, [["", hint && `default: ${hint}`], "true", "false"], "");
   if (schema.enum) return select({ name }, [["", hint && `default: ${hint}`], ...schema.enum], "");
   if (place !== "path") return textInput({ name, required: Boolean(required), placeholder: hint });
   return textInput({
     name,
-    value: isDestructive && name !== "cluster_id" ? "" : String(example ?? ""),
+    value: name === "cluster_id" ? "-" : "",
+    placeholder: String(example ?? ""),
     required: true,
     pattern: "(?!\\.\\.?$).*", // a browser drops these from the path, which then names something else
     title: "Any name but . and ..",
