@@ -195,7 +195,7 @@ def consume(
     if invocation.format == "parquet" and destination is None:
         from cli.records.parquet.printing import ParquetPrinter  # noqa: PLC0415 - it needs pyarrow
 
-        new_printer = partial(ParquetPrinter, invocation, client, table, json_values=json_values)
+        new_printer = partial(ParquetPrinter, invocation, client, topics, table, json_values=json_values)
     reading = Reading(
         invocation=invocation,
         client=client,
@@ -293,7 +293,7 @@ def _export(
     new_printer(out=io.BytesIO()).close()  # refuses wrong options before a folder is made for them
     file_format = export_files.FileFormat(
         extension="txt" if has_template or invocation.format in ("text", "wide") else invocation.format,
-        new_stretch=partial(export_files.PrintedStretch, lambda out: new_printer(out=out)),
+        open=lambda _: export_files.PrintedFiles(lambda out: new_printer(out=out)),
     )
     with ExitStack() as reports:
         if invocation.format == "parquet":
@@ -301,7 +301,7 @@ def _export(
 
             shared = tables.ParquetTables(reading.client, invocation.notice)
             reports.callback(shared.report)
-            file_format = file_format._replace(new_stretch=partial(stretch.ParquetStretch, shared))
+            file_format = file_format._replace(open=partial(stretch.ParquetFiles, shared))
         destination = export.Destination(url_text, file_format, _export_settings(invocation, reading.span))
         export.export_topics(reading, group_id, destination)
 

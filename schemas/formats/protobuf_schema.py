@@ -13,7 +13,7 @@ from typing import Any, Final, Self
 
 from google.protobuf import descriptor_pool, json_format, message_factory
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
-from google.protobuf.message import DecodeError, EncodeError
+from google.protobuf.message import DecodeError, EncodeError, Message
 
 from schemas.errors import MismatchError, RegistryError, invalid_schema, shorten
 from schemas.formats.parsed import ParsedSchema, compact_json, parse_value
@@ -29,7 +29,7 @@ from schemas.formats.protobuf_files import (
 )
 from schemas.formats.protobuf_normal_form import normal_form
 from schemas.formats.protobuf_printer import print_file
-from schemas.formats.protobuf_value_types import ProtobufTypes
+from schemas.formats.protobuf_value_types import ANY, ProtobufTypes
 from schemas.formats.protobuf_values import ProtobufValues
 from schemas.framing import message_indexes
 from schemas.model import BUILT_IN_FILES, Definition, SchemaFile
@@ -177,11 +177,34 @@ class ProtobufSchema(ParsedSchema):
             raise MismatchError("is required, but missing", missing[0])
 
     def check_whole(self, payload: bytes) -> None:
-        message = self._read(payload)
-        size_bytes = len(message.SerializePartialToString())
-        message.DiscardUnknownFields()
-        if len(message.SerializePartialToString()) != size_bytes:
-            raise MismatchError("the payload has fields that its schema lacks")
+        messages = [self._read(payload)]
+        while messages:
+            message = messages.pop()
+            size_bytes = len(message.SerializePartialToString())
+            message.DiscardUnknownFields()
+            if len(message.SerializePartialToString()) != size_bytes:
+                raise MismatchError("the payload has fields that its schema lacks")
+            if self._has_any:
+                messages += self._packed_in(message)
+
+    @cached_property
+    def _has_any(self) -> bool:
+        return any(found.name == ANY for found in self.value_types().types)
+
+    def _packed_in(self, message: Any) -> Iterator[Any]:
+        """Yield the message of each `Any` in a message, to which it is only bytes."""
+        if message.DESCRIPTOR.full_name == ANY and message.type_url:
+            packed = self._pool.FindMessageTypeByName(message.type_url.rpartition("/")[2])
+            yield message_factory.GetMessageClass(packed).FromString(message.value)
+        for field, value in message.ListFields():
+            if field.message_type is None:
+                continue
+            if not field.message_type.GetOptions().map_entry:
+                members = [value] if isinstance(value, Message) else value
+            else:
+                members = value.values() if field.message_type.fields_by_name["value"].message_type else ()
+            for member in members:
+                yield from self._packed_in(member)
 
     def _read(self, payload: bytes) -> Any:
         """Parse a payload, which has the number of indexes, the indexes of the message type, and then the message."""

@@ -13,7 +13,7 @@ from contextlib import ExitStack
 from cli.records.consuming.drained_group import DrainedGroup
 from cli.records.consuming.piped_records import prints_to_pipe, wait_for_reader
 from cli.records.consuming.reading import Reading
-from cli.records.consuming.topic_drain import Position, TopicDrain, report_lacks
+from cli.records.consuming.topic_drain import Position, TopicDrain, first_added_after, report_lacks
 from cli.records.outputs.printer import Printer
 from cli.terminal.failure import Failure, OutputClosed
 from runtime.system.syncs import sync_file
@@ -24,12 +24,11 @@ def print_drain(reading: Reading, group_id: str, printer: Printer) -> None:
     with ExitStack() as locks:
         drains: dict[TopicDrain, DrainedGroup] = {}
         for topic in reading.topics:
-            topic_id = reading.client.api.get_topic(topic)["topic_id"]
-            group = locks.enter_context(DrainedGroup(reading.client, group_id, topic, topic_id))
+            described = reading.client.api.get_topic(topic)
+            group = locks.enter_context(DrainedGroup(reading.client, group_id, topic, described["topic_id"]))
             stored = {partition: Position(offset) for partition, offset in group.offsets.items()}
-            drain = TopicDrain(
-                reading, topic, topic_id, stored, has_begun=bool(stored), advice="move the group with kraft group seek"
-            )
+            advice = "move the group with kraft group seek"
+            drain = TopicDrain(reading, described, stored, first_added=first_added_after(stored), advice=advice)
             group.begin(drain.positions)
             drains[drain] = group
         try:

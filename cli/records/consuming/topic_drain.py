@@ -7,7 +7,7 @@ out, or that `lacks` reports. Whenever `read` yields or ends, the positions cove
 
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct, structs
 
@@ -19,6 +19,9 @@ from cli.records.outputs.record_format import ConsumedRecords
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.offsets import END, START, Span
 from cli.terminal.rendering import count
+
+if TYPE_CHECKING:
+    from kraft_log.api_types import TopicData
 
 WAIT_MS: Final = 500
 UNREADABLE_PAUSE_S: Final = 0.2
@@ -45,20 +48,23 @@ class TopicDrain:
     def __init__(
         self,
         reading: Reading,
-        topic: str,
-        topic_id: str | None,
+        described: "TopicData",
         stored: Mapping[int, Position],
         *,
-        has_begun: bool,
+        first_added: int | None,
         advice: str,
     ) -> None:
         """Look up the partitions' ends.
 
-        `has_begun` is false for the first run, to which alone the start of `-o` applies. `advice` says what to do if a
-        position does not fit its partition's log.
+        `first_added` is None for the first run, to which alone the start of `-o` applies. Otherwise the partitions from
+        that number on are newer than the first run, so all their records are due, also those that are deleted by now.
+        `advice` says what to do if a position does not fit its partition's log.
         """
-        self.topic = topic
-        self.positions = dict(stored)
+        self.topic = topic = described["topic_name"]
+        self._has_begun = first_added is not None
+        added = () if first_added is None else range(first_added, described["partitions_count"])
+        chosen = (partition for partition in added if reading.partitions is None or partition in reading.partitions)
+        self.positions = dict.fromkeys(chosen, Position(0)) | dict(stored)
         self.reached: dict[int, int] = {}
         """The offsets of the positions that this run has checked against their partitions, and so may commit."""
         self.earlier_losses: Sequence[str] = ()
@@ -72,7 +78,7 @@ class TopicDrain:
         span = reading.span or Span(START)
         selects_by_time = span.until is not None and span.until.kind == "timestamp"
         # A partition that was added since the first run has only new records.
-        start = START if has_begun and not selects_by_time else span.start
+        start = START if self._has_begun and not selects_by_time else span.start
         self._consumer = TopicConsumer(
             reading.client,
             topic,
@@ -81,15 +87,27 @@ class TopicDrain:
             waits=False,
             isolation=reading.isolation,
             decoded=reading.decoded,
-            resumed={partition: position.offset for partition, position in stored.items()},
+            resumed={partition: position.offset for partition, position in self.positions.items()},
         )
-        if self._consumer.topic_id != topic_id:
+        if self._consumer.topic_id != described["topic_id"]:
             raise RecreatedFailure(topic)
         self.partitions = self._consumer.partitions
         if start != START and not selects_by_time:
             self._await_all_starts()
-        for partition, extent in self._consumer.extents.items():
-            self.positions.setdefault(partition, Position(extent.start))
+        for partition in self._consumer.extents:
+            self._begin(partition)
+
+    def _begin(self, partition: int) -> None:
+        """Give a partition with an extent its first position, unless it has one."""
+        if partition in self.positions:
+            return
+        start = self._consumer.extents[partition].start
+        self.positions[partition] = Position(start)
+        if self._has_begun and start:
+            # It was offline or not chosen, so nobody knows which of these records the first run would have got.
+            self._reading.notice(
+                f"kraft: no earlier run has read {self.topic} partition {partition}, which now begins at offset {start}"
+            )
 
     def _await_all_starts(self) -> None:
         """Raise Failure unless every start is found. A later run would read a partition without a position whole."""
@@ -147,7 +165,8 @@ class TopicDrain:
     def _is_same_log(self, partition: int) -> bool:
         """Return False if the partition has lost records before its position, so that new records get their offsets."""
         extent = self._consumer.extents[partition]
-        position = self.positions.setdefault(partition, Position(extent.start))
+        self._begin(partition)
+        position = self.positions[partition]
         if position.offset == extent.log_end_offset and not position.has_diverged:
             return True  # there is nothing to read, so an idle partition costs no request
         if position.offset > extent.log_end_offset:
@@ -250,6 +269,11 @@ class TopicDrain:
     def undecided_count(self) -> int:
         """How many offsets lay behind the start of an open transaction, and so are left for a later run."""
         return sum(extent.undecided_count for extent in self._consumer.extents.values())
+
+
+def first_added_after(positions: Mapping[int, Position]) -> int | None:
+    """Return the `first_added` of a drain that knows only the positions of earlier runs, as from a group."""
+    return max(positions) + 1 if positions else None
 
 
 def report_lacks(drains: Sequence[TopicDrain], notice: Callable[[str], None], *, rest: str) -> None:

@@ -18,7 +18,7 @@ from archive.store import Store, StoreError
 from cli.backups.arguments import open_store, store_url
 from cli.records.consuming.drained_group import DrainedGroup
 from cli.records.consuming.reading import Reading
-from cli.records.consuming.topic_drain import Position, TopicDrain, report_lacks
+from cli.records.consuming.topic_drain import Position, TopicDrain, first_added_after, report_lacks
 from cli.records.exporting.export_files import FileFormat, Stretch, size_of
 from cli.records.exporting.export_folder import ExportFolder, ExportState, file_name
 from cli.terminal.failure import ExitCode, Failure
@@ -81,7 +81,7 @@ class _TopicExport:
         self._topic = name = topic["topic_name"]
         topic_id = topic["topic_id"]
         self._notice = reading.notice
-        self._format = destination.file_format
+        self._extension = destination.file_format.extension
         self._folder = ExportFolder(store, name)
         locks.enter_context(self._folder.locked())
         self._group: DrainedGroup | None = None
@@ -93,8 +93,11 @@ class _TopicExport:
         self._state = ExportState(topic["cluster_id"], str(topic_id), settings, positions={})
         stored = self._folder.state
         positions = self._stored_positions()
-        has_begun = stored is not None or bool(positions)
-        self.drain = TopicDrain(reading, name, topic_id, positions, has_begun=has_begun, advice=REUSED_OFFSETS)
+        first_added = self._first_added(positions)
+        self.drain = TopicDrain(reading, topic, positions, first_added=first_added, advice=REUSED_OFFSETS)
+        self._state = structs.replace(
+            self._state, first_added=topic["partitions_count"] if first_added is None else first_added
+        )
         if stored is not None:
             self.drain.earlier_losses = stored.losses
         elif beyond := self.drain.partitions_beyond_end():  # the folder would keep that position
@@ -102,6 +105,7 @@ class _TopicExport:
                 f"the group is beyond the end of {name} partition {beyond[0]}: move it with kraft group seek",
                 ExitCode.CONFLICT,
             )
+        self._files = destination.file_format.open(self._folder)
         self._files_count = 0
         self._step_bytes = 0
         self._step_began_s = time.monotonic()
@@ -120,6 +124,17 @@ class _TopicExport:
         if self._group is not None:
             self._check_group(self._group, stored.positions)
         return stored.positions
+
+    def _first_added(self, positions: Mapping[int, Position]) -> int | None:
+        """Return the first partition that is newer than the export, or None if this is its first run."""
+        stored = self._folder.state
+        if stored is None:
+            return first_added_after(positions)
+        if stored.topic_id != self._state.topic_id:
+            return 0
+        if stored.first_added is None:
+            return first_added_after(positions) or 0
+        return stored.first_added
 
     def _check_same_export(self, stored: ExportState) -> None:
         url = self._folder.url
@@ -154,8 +169,9 @@ class _TopicExport:
     def run(self) -> None:
         if self._group is not None:
             self._group.begin(self.drain.positions)
-        records_count = sum(map(self._export_partition, self.drain.partitions))
-        self._save()
+        with self._folder.staging():
+            records_count = sum(map(self._export_partition, self.drain.partitions))
+            self._save()
         files = f" in {count(self._files_count, 'file')}" if records_count else ""
         self._notice(f"Exported {count(records_count, 'record')}{files} to {self._folder.url}")
 
@@ -169,7 +185,7 @@ class _TopicExport:
         stretch: Stretch | None = None
         stretch_bytes = records_count = 0
         for records in self.drain.read(partition):
-            stretch = stretch or self._format.new_stretch()
+            stretch = stretch or self._files.new_stretch()
             stretch.add(records)
             stretch_bytes += size_of(records)
             records_count += len(records)
@@ -187,15 +203,16 @@ class _TopicExport:
 
     def _stage(self, partition: int, stretch: Stretch) -> None:
         for file in stretch.finish():
-            name = file_name(self._state.topic_id, partition, file.first_offset, self._format.extension)
+            name = file_name(self._state.topic_id, partition, file.first_offset, self._extension)
             self._folder.stage(name, file.content)
             self._files_count += 1
 
     def _save(self) -> None:
         """Save a step of the folder, and then commit it. All records that the drain has yielded must be staged."""
-        self._folder.save(
-            structs.replace(self._state, positions=dict(self.drain.positions), losses=tuple(self.drain.losses()))
-        )
+        positions = dict(self.drain.positions)
+        losses = tuple(self.drain.losses())
+        columns = self._files.end_step()
+        self._folder.save(structs.replace(self._state, positions=positions, losses=losses, columns=columns))
         if self._group is not None:
             self._group.commit(self.drain.reached)
         self._step_bytes = 0

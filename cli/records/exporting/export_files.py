@@ -4,6 +4,7 @@ import io
 from collections.abc import Callable, Iterator
 from typing import BinaryIO, Final, NamedTuple, Protocol
 
+from cli.records.exporting.export_folder import ExportFolder
 from cli.records.outputs.printer import Printer
 from cli.records.outputs.record_format import ConsumedRecords
 
@@ -26,9 +27,33 @@ class Stretch(Protocol):
         ...
 
 
+class TopicFiles(Protocol):
+    """Formats the files of one topic's folder."""
+
+    def new_stretch(self) -> Stretch: ...
+
+    def end_step(self) -> bytes:
+        """Stage what the step's files need beside them, and return what the folder keeps as `ExportState.columns`."""
+        ...
+
+
 class FileFormat(NamedTuple):
     extension: str
-    new_stretch: Callable[[], Stretch]
+    open: Callable[[ExportFolder], TopicFiles]
+    """Takes a folder that is loaded."""
+
+
+class PrintedFiles:
+    """Files that do not depend on each other."""
+
+    def __init__(self, new_printer: Callable[[BinaryIO], Printer]) -> None:
+        self._new_printer = new_printer
+
+    def new_stretch(self) -> Stretch:
+        return PrintedStretch(self._new_printer)
+
+    def end_step(self) -> bytes:
+        return b""
 
 
 class PrintedStretch:

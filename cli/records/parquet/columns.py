@@ -1,4 +1,4 @@
-"""The Arrow column that each type of a schema gets, and the column that several versions of a type share.
+"""The Arrow column that each type of a schema gets.
 
 A *cell* is one value of a column as a plain Python object, in the form in which Arrow stores it: a time is a number of
 its unit, a decimal or a UUID is bytes, a record is a sequence of its fields' cells, and a map is a dict.
@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pyarrow as pa
 
+from cli.records.parquet.portable import as_text
 from schemas.value_types import ValueType
 
 if TYPE_CHECKING:
@@ -36,10 +37,6 @@ _FORMATS: Final[dict[str | None, ValueType]] = {
     "uuid": ValueType(kind="uuid"),
 }
 """The types for the `format` of a string in JSON Schema."""
-
-
-class TypeConflictError(Exception):
-    """No column can hold the values of both types unchanged. The message names the field and the types."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,45 +132,15 @@ def _scalar_type(found: ValueType) -> pa.DataType | None:
     }.get(found.kind)
 
 
-def common_type(first: pa.DataType, second: pa.DataType, path: str) -> pa.DataType:
-    """Return a type that holds the values of both types unchanged, or raise TypeConflictError."""
-    if first == second or pa.types.is_null(second):
-        return first
-    if pa.types.is_null(first):
-        return second
-    if pa.types.is_struct(first) and pa.types.is_struct(second):
-        fields = {field.name: field.type for field in first}
-        for field in second:
-            fields[field.name] = common_type(fields.get(field.name, pa.null()), field.type, f"{path}.{field.name}")
-        return pa.struct(fields.items())
-    if pa.types.is_list(first) and pa.types.is_list(second):
-        return pa.list_(common_type(first.value_type, second.value_type, path))
-    if pa.types.is_map(first) and pa.types.is_map(second):
-        key = common_type(first.key_type, second.key_type, path)
-        return pa.map_(key, common_type(first.item_type, second.item_type, path))
-    if pa.types.is_decimal(first) and pa.types.is_decimal(second) and first.scale == second.scale:
-        return first if first.precision > second.precision else second
-    for is_of_family in (pa.types.is_signed_integer, pa.types.is_unsigned_integer, pa.types.is_floating):
-        if is_of_family(first) and is_of_family(second):
-            return first if first.bit_width > second.bit_width else second
-    raise TypeConflictError(f"{path} is {_type_name(second)}, but was {_type_name(first)} in earlier records")
-
-
-def _type_name(arrow: pa.DataType) -> str:
-    return str(getattr(arrow, "extension_name", arrow)).removeprefix("arrow.").partition("<")[0]
-
-
-def columns_count(arrow: pa.DataType) -> int:
-    """Return how many columns the type has, with itself and all nested ones."""
-    return 1 + sum(columns_count(arrow.field(index).type) for index in range(arrow.num_fields))
-
-
 def array_of(cells: Sequence[Any], column: Column, wanted: pa.DataType) -> pa.Array:
-    """Return the cells of a column as an array of the type `wanted`, which is its own type or a `common_type`."""
+    """Return the cells of a column as an array of the type `wanted`, which is its type in a table."""
     if column.kind == "null" or not cells:
         return pa.nulls(len(cells), wanted)
     if column.kind not in ("record", "list", "map"):
-        return _scalars(cells, column.arrow).cast(wanted)
+        array = _scalars(cells, column.arrow)
+        if array.type == wanted:
+            return array
+        return as_text(array) if wanted == pa.string() else array.cast(wanted, safe=wanted != pa.float64())
     mask = None
     if None in cells:
         mask = pa.array([cell is None for cell in cells], pa.bool_())

@@ -1,25 +1,27 @@
 """The columns for the keys of a table's records, or those for their values.
 
 Invariant: every key and value is in its row, exactly. It is typed, or text, or else it keeps its bytes. A Protobuf
-payload with fields that its own schema lacks is typed, and keeps its bytes too.
+payload with fields that its own schema lacks is typed, and keeps its bytes too. So does a text among typed ones.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import chain
-from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Final
+from operator import attrgetter, itemgetter
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import pyarrow as pa
 
 from cli.records.parquet import record_columns
-from cli.records.parquet.columns import TypeConflictError, array_of, common_type
+from cli.records.parquet.arrow_types import TypeConflictError, absent_fields, common_type
+from cli.records.parquet.columns import array_of
 from cli.records.parquet.decoding import Decoder
 from schemas.framing import KEY_HEADER, PREFIX_BYTES, VALUE_HEADER, frame_of
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from cli.records.outputs.record_format import Contents, Headers
     from cli.records.parquet.decoding import Decoders
@@ -47,23 +49,53 @@ class Converted:
     arrays: dict[str, pa.Array] = field(default_factory=dict)
     errors: dict[int, str] = field(default_factory=dict)
     """The reason for each key or value that is not decoded, by its index."""
+    unfilled: dict[int, int] = field(default_factory=dict)
+    """How many cells of a key or value are null or rounded, by its index."""
+
+
+class _Shape(NamedTuple):
+    """What some schemas have in common."""
+
+    type: pa.DataType
+    is_spread: bool
+
+    def merged(self, other: _Shape | None, part: str) -> _Shape:
+        """Return the shape of both, with the fields of `other` first. Raise TypeConflictError if there is none."""
+        if other is None:
+            return self
+        if other.is_spread != self.is_spread:
+            raise TypeConflictError("some values are records, and others are not")
+        return _Shape(common_type(other.type, self.type, part), self.is_spread)
 
 
 class ContentColumns:
     """Learns the types of all keys or all values of a table, and then converts them. `part` is "key" or "value"."""
 
-    def __init__(self, decoders: Decoders, part: str) -> None:
+    def __init__(self, decoders: Decoders, part: str, earlier: pa.DataType) -> None:
+        """`earlier` is the type of the rows of earlier files, whose columns the table has too, or null."""
         self._decoders = decoders
         self._part = part
         self._header = KEY_HEADER if part == "key" else VALUE_HEADER
         self._known: set[Decoder] = set()
-        self._is_spread = False
-        self.type: pa.DataType = pa.null()
-        """The type that all schemas so far have in common."""
+        columns = {own.name: own.type for own in earlier} if earlier.num_fields else {}
+        content = columns.get(record_columns.CONTENT[part], pa.null())
+        fields = [
+            (record_columns.field_name(name), own) for name, own in columns.items() if name not in record_columns.NAMES
+        ]
+        self._earlier: _Shape | None = None
+        if part == "value" and fields:
+            self._earlier = _Shape(pa.struct(fields), is_spread=True)
+        elif record_columns.SCHEMA_ID[part] in columns and content != pa.null():
+            self._earlier = _Shape(content, is_spread=False)
+        self._shape = self._earlier
+        """None while the table has no schema."""
+        self._has_text = content == pa.string()
+        self._has_text_beside_fields = decoders.is_portable or record_columns.CONTENT[part] in columns
 
     def new_decoders(self, topic: str, contents: Contents, headers: Sequence[Headers]) -> dict[int, Decoder]:
         """Return the decoder of each key or value whose schema the table does not have yet, by its index."""
         groups = self._groups([topic] * len(contents), contents, headers)
+        self._has_text |= _WITHOUT_SCHEMA in groups
         return {
             index: decoder
             for decoder, group in groups.items()
@@ -71,59 +103,102 @@ class ContentColumns:
             for index in group.indexes
         }
 
-    def type_with(self, decoder: Decoder) -> pa.DataType:
-        """Return the common type with one more schema. Raise TypeConflictError if there is none."""
-        if self._known and decoder.is_spread != self._is_spread:
-            raise TypeConflictError("some values are records, and others are not")
-        return common_type(self.type, decoder.column.arrow, self._part)
+    def shape_with(self, decoder: Decoder) -> _Shape:
+        """Return the shape with one more schema. Raise TypeConflictError if there is none."""
+        return _Shape(decoder.arrow, decoder.is_spread).merged(self._shape, self._part)
 
     def include(self, decoder: Decoder) -> None:
-        self.type = self.type_with(decoder)
-        self._is_spread = decoder.is_spread
+        self._shape = self.shape_with(decoder)
         self._known.add(decoder)
+
+    def include_registered(self, topics: Sequence[str]) -> None:
+        """Add the topics' registered schemas, so that the columns do not depend on which records the table has got.
+
+        A version that conflicts with the records, or with a newer version, is left out.
+        """
+        versions = [decoder for topic in topics for decoder in self._decoders.registered(topic, self._part)]
+        taken = []
+        for decoder in reversed(versions):
+            takes_place_of_text = not decoder.is_spread and decoder.arrow != pa.string()
+            if not (self._has_text and self._shape is None and takes_place_of_text):
+                with suppress(TypeConflictError):
+                    self._shape = self.shape_with(decoder)
+                    taken.append(decoder)
+        if self._shape is not None:
+            # Put the fields into the order in which the versions have introduced them.
+            for decoder in taken:
+                self._shape = self._shape.merged(_Shape(decoder.arrow, decoder.is_spread), self._part)
+            self._shape = self._shape.merged(self._earlier, self._part)
 
     def convert(self, topics: Sequence[str], contents: Contents, headers: Sequence[Headers]) -> Converted:
         """Convert keys or values whose decoders are all included."""
         count = len(contents)
+        part = self._part
+        wanted, is_spread = self._shape or (pa.string(), False)
+        wanted = pa.string() if wanted == pa.null() else wanted
+        # An import could not tell a record without fields from a missing text.
+        takes_text = self._has_text_beside_fields and wanted.num_fields > 0 if is_spread else wanted == pa.string()
         converted = Converted()
         raws: list[bytes | None] = [None] * count
         rests: list[bytes | None] = [None] * count
-        schema_ids: list[tuple[Sequence[int], pa.Array]] = []
-        type_names: list[tuple[Sequence[int], pa.Array]] = []
         typed: list[tuple[Sequence[int], pa.Array]] = []
+        texts = [] if is_spread else typed
+        decoders: dict[Decoder, Sequence[int]] = {}
         for decoder, group in self._groups(topics, contents, headers).items():
             indexes = group.indexes
             if isinstance(decoder, Decoder):
-                decoded = decoder.decode(group.contents, group.start)
-                typed.append((indexes, array_of(decoded.cells, decoder.column, self.type)))
-                schema_ids.append((indexes, pa.repeat(pa.scalar(decoder.schema_id, pa.int32()), len(indexes))))
-                type_names.append((indexes, pa.repeat(pa.scalar(decoder.column.type.name, pa.string()), len(indexes))))
+                decoders[decoder] = indexes
+                decoded = decoder.decode(group.contents, group.start, wanted)
+                typed.append((indexes, array_of(decoded.cells, decoder.column, wanted)))
                 errors = dict.fromkeys(decoded.partial, _PARTIAL) | decoded.errors
                 converted.errors |= {indexes[at]: reason for at, reason in errors.items()}
+                converted.unfilled |= {indexes[at]: number for at, number in decoded.unfilled.items()}
                 for at, rest in decoded.rests.items():
                     rests[indexes[at]] = rest
                 kept: Sequence[int] = [indexes[at] for at in errors]
-            elif decoder == _WITHOUT_SCHEMA and not self._known:
-                texts, others = _texts(group.contents)
-                typed.append((indexes, texts))
+            elif decoder == _WITHOUT_SCHEMA and takes_text:
+                array, others = _texts(group.contents)
+                texts.append((indexes, array))
                 kept = [indexes[at] for at in others]
+                if self._known:  # so that an import, which encodes the others, writes these as they are
+                    converted.errors |= dict.fromkeys(indexes, decoder)
+                    kept = indexes
             else:
                 converted.errors |= dict.fromkeys(indexes, decoder)
                 kept = indexes
             for index in kept:
                 raws[index] = contents[index]
-        array = _in_order(typed, count, self.type if self._known else pa.string())
-        if self._is_spread:
-            names = (record_columns.column_name(own.name) for own in self.type)
+        array = _in_order(typed, count, wanted)
+        if is_spread:
+            names = (record_columns.column_name(own.name) for own in wanted)
             converted.arrays |= dict(zip(names, array.flatten(), strict=True))
-        else:
-            converted.arrays[record_columns.CONTENT[self._part]] = array
-        converted.arrays[record_columns.RAW[self._part]] = pa.array(raws, pa.binary())
-        if self._known:
-            converted.arrays[record_columns.REST[self._part]] = pa.array(rests, pa.string()).cast(pa.json_())
-            converted.arrays[record_columns.SCHEMA_ID[self._part]] = _in_order(schema_ids, count, pa.int32())
-            converted.arrays[record_columns.TYPE_NAME[self._part]] = _in_order(type_names, count, pa.string())
+            array = _in_order(texts, count, pa.string())
+        if takes_text or not is_spread:
+            converted.arrays[record_columns.CONTENT[part]] = array
+        converted.arrays[record_columns.RAW[part]] = pa.array(raws, pa.binary())
+        if self._shape is not None:
+            converted.arrays[record_columns.REST[part]] = pa.array(rests, pa.string()).cast(pa.json_())
+            converted.arrays |= self._schema_columns(decoders, count, wanted)
         return converted
+
+    def _schema_columns(
+        self, decoders: dict[Decoder, Sequence[int]], count: int, wanted: pa.DataType
+    ) -> dict[str, pa.Array]:
+        """Return the columns that describe each row's schema. `decoders` has the indexes of each decoder's rows."""
+
+        def column(cell_of: Callable[[Decoder], object], arrow: pa.DataType) -> pa.Array:
+            parts = [(rows, pa.repeat(pa.scalar(cell_of(own), arrow), len(rows))) for own, rows in decoders.items()]
+            return _in_order(parts, count, arrow)
+
+        def absent(decoder: Decoder) -> str | None:
+            fields = absent_fields(decoder.arrow, wanted) if decoder.schema_type == "AVRO" else ()
+            return ",".join(fields) or None
+
+        return {
+            record_columns.SCHEMA_ID[self._part]: column(attrgetter("schema_id"), pa.int32()),
+            record_columns.TYPE_NAME[self._part]: column(attrgetter("column.type.name"), pa.string()),
+            record_columns.ABSENT[self._part]: column(absent, pa.string()),
+        }
 
     def _groups(
         self, topics: Sequence[str], contents: Contents, headers: Sequence[Headers]

@@ -19,6 +19,8 @@ from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.parquet.avro_cells import UNREAD, avro_reader, read_cells
 from cli.records.parquet.columns import Column, column_of, whole
 from cli.records.parquet.json_cells import JsonCells, encode_exactly, parse_exactly
+from cli.records.parquet.portable import portable_arrow, portable_types
+from cli.records.parquet.rounding import field_tests, rounding_test
 from cli.records.schema_types import fetch_types, schema_type_of
 from schemas.framing import Frame, SchemaKey, message_indexes, name_of
 from schemas.model import NUMBER_MAX
@@ -26,6 +28,9 @@ from schemas.model import NUMBER_MAX
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
+    import pyarrow as pa
+
+    from cli.records.parquet.rounding import Test
     from kraft_log.api_types import DecodeRequest
     from schemas.value_types import SchemaTypes
 
@@ -45,6 +50,8 @@ class Decoded(NamedTuple):
     """Why a payload has no cell."""
     partial: list[int]
     """The payloads whose cells lack fields, because their schema lacks them."""
+    unfilled: Counter[int]
+    """How many cells of a payload are null or rounded, although their values are not."""
 
 
 @dataclass(eq=False)
@@ -55,6 +62,8 @@ class Decoder:
     topic: str
     schema_id: int
     column: Column
+    arrow: pa.DataType
+    """The type that the column needs in a table."""
     schema_type: str
     is_spread: bool
     """Whether the fields of the payload get a column each."""
@@ -67,10 +76,14 @@ class Decoder:
     def _read_avro(self) -> Any:
         return avro_reader(self.column) if self.schema_type == "AVRO" else None
 
-    def decode(self, contents: Sequence[bytes], start: int) -> Decoded:
-        """Decode the payloads that begin at `start` in each of `contents`."""
+    def decode(self, contents: Sequence[bytes], start: int, wanted: pa.DataType) -> Decoded:
+        """Decode the payloads that begin at `start` in each of `contents`, for a table with the type `wanted`."""
         cells = read_cells(self._read_avro, contents, start) if self._read_avro else [UNREAD] * len(contents)
-        decoded = Decoded(cells, {}, {}, [])
+        is_rounded = rounding_test(self.column, wanted)
+        if is_rounded is not None:  # the rest needs their JSON
+            cells = [UNREAD if cell is UNREAD or is_rounded(cell) else cell for cell in cells]
+        tests = field_tests(self.column, wanted) if self.is_spread else {}
+        decoded = Decoded(cells, {}, {}, [], Counter())
         unread = [index for index, cell in enumerate(cells) if cell is UNREAD]
         documents = self._documents([contents[at][start:] for at in unread])
         for index, (document, is_partial) in zip(unread, documents, strict=True):
@@ -80,7 +93,7 @@ class Decoder:
             if isinstance(document, str):
                 decoded.errors[index] = document
             else:
-                self._convert(document, index, decoded)
+                self._convert(document, index, decoded, is_rounded, tests)
         return decoded
 
     def _documents(self, payloads: list[bytes]) -> Iterator[tuple[bytes | str, bool]]:
@@ -97,7 +110,11 @@ class Decoder:
                 yield document, result.get("is_partial", False)
             texts = texts[len(results) :]
 
-    def _convert(self, document: bytes, index: int, decoded: Decoded) -> None:
+    def _convert(
+        self, document: bytes, index: int, decoded: Decoded, is_rounded: Test | None, tests: dict[int, Test]
+    ) -> None:
+        """Set the cell at `index`. `is_rounded` tests a whole cell, and `tests` its fields if it is spread."""
+        self._json_cells.unfilled_count = rounded_count = 0
         try:
             value = parse_exactly(document)
         except (msgspec.DecodeError, ValueError, ArithmeticError, RecursionError) as error:
@@ -105,23 +122,32 @@ class Decoder:
             return
         if not self.is_spread:
             decoded.cells[index], is_exact = self._json_cells.cell(value)
-            if not is_exact:
+            rounded_count = is_rounded is not None and is_rounded(decoded.cells[index])
+            if rounded_count or not is_exact:
                 decoded.rests[index] = encode_exactly(value)
         elif isinstance(value, dict):
             decoded.cells[index], rest = self._json_cells.fields(value)
+            rounded = [self.column.fields[at][0].name for at, test in tests.items() if test(decoded.cells[index][at])]
+            rounded_count = len(rounded)
+            rest |= {name: value[name] for name in rounded}
             if rest:
                 decoded.rests[index] = encode_exactly(rest)
         else:
             decoded.errors[index] = "it is not an object"
+        if unfilled_count := self._json_cells.unfilled_count + rounded_count:
+            decoded.unfilled[index] = unfilled_count
 
 
 class Decoders:
     """The decoders of one command. Each schema is looked up once."""
 
-    def __init__(self, client: HttpClient) -> None:
+    def __init__(self, client: HttpClient, *, is_portable: bool = True) -> None:
+        """With `is_portable`, the types are those of `portable.py`."""
         self.forbidden: set[SchemaKey] = set()
         """The schemas that have no decoder because the user may not read them."""
         self._client = client
+        self.is_portable = is_portable
+        self._registered: dict[tuple[str, str], list[Decoder]] = {}
         self._schemas: dict[tuple[str, SchemaKey], tuple[int, SchemaTypes] | str] = {}
         self._unknown_counts = Counter[tuple[str, str]]()
         self._decoders: dict[tuple[str, str, int, int], Decoder] = {}
@@ -138,12 +164,41 @@ class Decoders:
             root = types.messages.get(".".join(map(str, indexes)))
         if root is None:
             return f"it names no message of schema {schema_id}"
+        return self._decoder(topic, part, schema_id, types, root)
+
+    def registered(self, topic: str, part: str) -> list[Decoder]:
+        """Return the decoders for the versions of the subject TOPIC-key or TOPIC-value, the oldest first."""
+        if (topic, part) not in self._registered:
+            schemas = (
+                self._schemas.get((topic, schema_id)) or self._look_up(topic, part, schema_id)
+                for schema_id in self._registered_ids(f"{topic}-{part}")
+            )
+            self._registered[topic, part] = [
+                self._decoder(topic, part, *found, found[1].root) for found in schemas if not isinstance(found, str)
+            ]
+        return self._registered[topic, part]
+
+    def _registered_ids(self, subject: str) -> list[int]:
+        """Return no ids for a subject that is missing, or that the user may not read."""
+        api = self._client.api.using(patient=True)
+        try:
+            return [
+                api.get_subject_version(subject, str(version))["id"] for version in api.list_subject_versions(subject)
+            ]
+        except RequestFailure as failure:
+            if failure.status not in _UNUSABLE:
+                raise
+            return []
+
+    def _decoder(self, topic: str, part: str, schema_id: int, types: SchemaTypes, root: int) -> Decoder:
         key = topic, part, schema_id, root
         if key not in self._decoders:
-            column = column_of(types, root)
+            column = column_of(portable_types(types) if self.is_portable else types, root)
             is_spread = part == "value" and column.kind == "record" and not column.branches
             column = column if is_spread else whole(column)
-            self._decoders[key] = Decoder(self._client, topic, schema_id, column, schema_type_of(types), is_spread)
+            arrow = portable_arrow(column.arrow) if self.is_portable else column.arrow
+            schema_type = schema_type_of(types)
+            self._decoders[key] = Decoder(self._client, topic, schema_id, column, arrow, schema_type, is_spread)
         return self._decoders[key]
 
     def _look_up(self, topic: str, part: str, key: SchemaKey) -> tuple[int, SchemaTypes] | str:

@@ -251,6 +251,7 @@ class ParquetInput:
             is_tombstone = columns[record_columns.TOMBSTONE].fill_null(fill_value=False)
             is_text = pc.and_not(is_text, is_tombstone)
             is_typed = pc.invert(pc.or_(is_text, is_tombstone))
+        is_text = pc.and_(is_text, raws.is_null())
         if is_text.true_count:
             _fill(contents, is_text, self._contents[part].of_texts(array.filter(is_text).cast(pa.binary()).to_pylist()))
         is_typed = pc.and_(is_typed, raws.is_null())

@@ -33,6 +33,8 @@ class JsonCells:
     """Converts the values of one column."""
 
     def __init__(self, column: Column) -> None:
+        self.unfilled_count = 0
+        """How many cells so far are null or rounded, although their values are not."""
         self._is_exact = True
         self._convert = self._converter(column)
         self._fields = {field.name: self._field_converter(field, own) for field, own in column.fields}
@@ -81,6 +83,7 @@ class JsonCells:
                 return convert(value)
             except _MISFITS:
                 self._is_exact = False
+                self.unfilled_count += value is not None
                 return None
 
         return convert_or_note
@@ -102,6 +105,8 @@ class JsonCells:
                 return partial(_decimal, column)
             case "bytes":
                 return base64.b64decode
+            case "enum":
+                return self._symbol
             case "uuid":
                 return base64.b64decode if column.type.stored == "fixed" else self._uuid
             case "date" | "time" | "timestamp" | "duration":
@@ -129,8 +134,17 @@ class JsonCells:
         if column.type.bits is not None:  # the node has printed a float
             return _NOT_FINITE[value] if isinstance(value, str) else float(value)
         number = float(value if isinstance(value, Decimal) else _checked(int, value))
-        self._is_exact &= Decimal(repr(number)) == value
+        if Decimal(repr(number)) != value:
+            self._is_exact = False
+            self.unfilled_count += 1
         return number
+
+    def _symbol(self, value: Any) -> str:
+        """Convert the value of an enum. Protobuf has a number for one that its schema lacks."""
+        if isinstance(value, str):
+            return value
+        self._is_exact = False
+        return str(_checked(int, value))
 
     def _uuid(self, text: Any) -> bytes:
         parsed = uuid.UUID(text)
@@ -150,6 +164,9 @@ class JsonCells:
         elif column.kind == "timestamp":
             number = time_texts.parse_timestamp(value, digits)
             self._is_exact &= not is_stored_as_text or f"{time_texts.timestamp_text(number, digits)}Z" == value
+            if time_texts.has_finer_digits(value, digits):
+                self._is_exact = False
+                self.unfilled_count += 1
         elif column.kind == "time":
             number = time_texts.parse_time(value, digits)
         else:

@@ -100,6 +100,8 @@ def _scalar_form(array: pa.Array, wanted: Column | None) -> tuple[pa.Array, Call
     if arrow == pa.uuid():
         is_binary = wanted is not None and (wanted.type.stored == "fixed" or kind == "bytes")
         return array.storage, _base64 if is_binary else _uuid_text
+    if arrow == pa.string() and wanted is not None and kind == "uuid" and wanted.type.stored == "fixed":
+        return array, _fixed_uuid
     if pa.types.is_binary(arrow):
         if wanted is not None and kind == "uuid" and wanted.type.stored != "fixed":
             return array, _uuid_text
@@ -131,6 +133,14 @@ def _uuid_text(content: bytes) -> str:
     if len(content) != 16:
         raise ValueError(f"has {len(content)} bytes, but a UUID has 16")
     return str(uuid.UUID(bytes=content))
+
+
+def _fixed_uuid(text: str) -> str:
+    """Return the base64 of a UUID's text. Any other text is left to the node, which takes base64."""
+    try:
+        return _base64(uuid.UUID(text).bytes)
+    except ValueError:
+        return text
 
 
 def _utf8(content: bytes) -> str:

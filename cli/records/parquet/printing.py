@@ -1,8 +1,10 @@
 """Prints one Parquet file to stdout, once all its records are read."""
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+
+import pyarrow as pa
 
 from cli.client.http_client import HttpClient
 from cli.records.outputs.printer import Printer, TableOptions
@@ -16,11 +18,20 @@ from cli.terminal.output import check_reader
 class ParquetPrinter(Printer):
     """Takes the records within `printing`, and writes them at its end."""
 
-    def __init__(self, invocation: Invocation, client: HttpClient, table: TableOptions, *, json_values: bool) -> None:
+    def __init__(
+        self,
+        invocation: Invocation,
+        client: HttpClient,
+        topics: Sequence[str],
+        table: TableOptions,
+        *,
+        json_values: bool,
+    ) -> None:
         super().__init__(invocation, None, table, json_values=json_values)  # it refuses the options of other formats
         if sys.stdout.isatty():
             raise Failure("Parquet is not text: add > FILE, or --to FOLDER", ExitCode.USAGE)
         self._tables = ParquetTables(client, invocation.notice)
+        self._topics = topics
 
     def write(self, records: ConsumedRecords) -> None:
         """Keep the records for the file. Raise Failure if the types of any do not fit its columns."""
@@ -36,7 +47,7 @@ class ParquetPrinter(Printer):
     @contextmanager
     def printing(self) -> Iterator[None]:
         """Write the file at the end of the block, also after a failure, Ctrl-C or SIGTERM."""
-        self._records = self._tables.new_table()
+        self._records = self._tables.new_table(self._topics, pa.null())
         with self._interruption, self._records:
             try:
                 yield

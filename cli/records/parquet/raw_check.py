@@ -35,7 +35,7 @@ class RawCheck:
         if isinstance(decoder, str):
             return frame.schema in self._decoders.forbidden
         try:
-            return not decoder.decode([frame.payload], 0).errors
+            return not decoder.decode([frame.payload], 0, decoder.arrow).errors
         except RequestFailure as failure:
             if failure.status != HTTPStatus.FORBIDDEN:  # a writer needs no permission to read
                 raise

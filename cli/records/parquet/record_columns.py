@@ -20,8 +20,11 @@ RAW: Final = {"key": "_raw_key", "value": "_raw_value"}
 SCHEMA_ID: Final = {"key": "_key_schema_id", "value": "_value_schema_id"}
 TYPE_NAME: Final = {"key": "_key_type", "value": "_value_type"}
 """The full name of the Avro record or the Protobuf message. A topic may have several, even with the same fields."""
+ABSENT: Final = {"key": "_key_absent", "value": "_value_absent"}
+"""The fields that have columns, but that the record's Avro schema lacks, such as `currency,lines.discount`. An import
+gives them their defaults. In the other formats, a null already means that the record lacks the field."""
 NAMES: Final = frozenset((TOPIC, PARTITION, PARTITIONS_COUNT, OFFSET, TIMESTAMP, HEADERS, TOMBSTONE)).union(
-    CONTENT.values(), REST.values(), RAW.values(), SCHEMA_ID.values(), TYPE_NAME.values()
+    CONTENT.values(), REST.values(), RAW.values(), SCHEMA_ID.values(), TYPE_NAME.values(), ABSENT.values()
 )
 _FIELD_PREFIX: Final = "value."
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import gc
 import io
-from collections import Counter
+import json
 from contextlib import contextmanager
 from functools import cache
-from itertools import accumulate, chain
+from itertools import accumulate, chain, product
 from operator import itemgetter, not_
 from typing import TYPE_CHECKING, BinaryIO, Final, Self
 
@@ -19,16 +19,16 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from cli.records.parquet import record_columns
-from cli.records.parquet.columns import TypeConflictError, columns_count
+from cli.records.parquet.arrow_types import TypeConflictError, columns_count
 from cli.records.parquet.contents import ContentColumns
 from cli.records.parquet.decoding import Decoders
+from cli.records.parquet.misfits import Misfits
 from cli.records.parquet.spool import Chunk, Spool
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
-from cli.terminal.rendering import count
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
 
     from cli.client.http_client import HttpClient
     from cli.records.outputs.record_format import ConsumedRecords
@@ -46,48 +46,39 @@ _PARTS: Final = ("key", "value")
 
 
 class ParquetTables:
-    """What the tables of one command share: the schemas, and the count of the keys and values that are not decoded."""
+    """What the tables of one command share: the schemas, and the counts of what is not in its columns."""
 
     def __init__(self, client: HttpClient, notice: Callable[[str], None]) -> None:
         self._notice = notice
-        self._decoders = Decoders(client)
-        self._undecoded = _Undecoded()
+        self._decoders = {is_portable: Decoders(client, is_portable=is_portable) for is_portable in (False, True)}
+        self._misfits = Misfits()
 
-    def new_table(self) -> ParquetTable:
-        return ParquetTable(self._decoders, self._undecoded)
+    def new_table(self, topics: Sequence[str], earlier: pa.DataType, *, is_portable: bool = True) -> ParquetTable:
+        """Return a table with the columns of the topics' schemas, and those of `earlier`, which may be null."""
+        return ParquetTable(self._decoders[is_portable], self._misfits, topics, earlier)
 
     def report(self) -> None:
-        """Say how many keys and values of the written tables are not decoded."""
-        for part, number in self._undecoded.counts.items():
-            self._notice(
-                printable(
-                    f"{count(number, part)} did not decode, so the column {record_columns.RAW[part]} has the bytes. "
-                    f"The first is {self._undecoded.firsts[part]}."
-                )
-            )
-
-
-class _Undecoded:
-    def __init__(self) -> None:
-        self.counts = Counter[str]()
-        self.firsts: dict[str, str] = {}
-
-    def add(self, part: str, chunk: Chunk, errors: dict[int, str]) -> None:
-        if errors:
-            at = min(errors)
-            location = f"offset {chunk.offsets[at]} of {chunk.topics[at]}-{chunk.partitions[at]}"
-            self.firsts.setdefault(part, f"at {location}: {errors[at]}")
-            self.counts[part] += len(errors)
+        """Say what the typed columns of the written tables lack."""
+        for text in self._misfits.texts():
+            self._notice(printable(text))
 
 
 class ParquetTable:
     """The records of one file. Its methods raise Failure if the registry can't be asked, or if the disk is full."""
 
-    def __init__(self, decoders: Decoders, undecoded: _Undecoded) -> None:
+    def __init__(self, decoders: Decoders, misfits: Misfits, topics: Sequence[str], earlier: pa.DataType) -> None:
         self.conflict = ""
         """Why `add_fitting` has returned its first record."""
-        self._undecoded = undecoded
-        self._columns = {part: ContentColumns(decoders, part) for part in _PARTS}
+        self.first_offset: int | None = None
+        self._misfits = misfits
+        self._topics = topics
+        # DuckDB and Polars would refuse a folder of 0.15.0 whose new files have more columns.
+        self._left_out = (
+            () if decoders.is_portable else (record_columns.PARTITIONS_COUNT, *record_columns.ABSENT.values())
+        )
+        self._columns = {part: ContentColumns(decoders, part, earlier) for part in _PARTS}
+        for topic, part in product(topics, _PARTS):
+            decoders.registered(topic, part)  # now, because the file is written even if the cluster goes away
         self._spool = Spool()
 
     def __enter__(self) -> Self:
@@ -102,7 +93,7 @@ class ParquetTable:
     def add_fitting(self, records: ConsumedRecords) -> ConsumedRecords:
         """Take the records whose types fit the table's, and return the others.
 
-        The keys and values must be the stored bytes. An empty table takes at least the first record.
+        The keys and values must be the stored bytes. An empty table without earlier columns takes the first record.
         """
         of_keys = self._columns["key"].new_decoders(records.topic, records.keys, records.headers)
         of_values = self._columns["value"].new_decoders(records.topic, records.values, records.headers)
@@ -112,6 +103,7 @@ class ParquetTable:
             are_taken[index] = include(of_keys.get(index), of_values.get(index))
         if taken := records.select(are_taken):
             self._spool.add(taken)
+            self.first_offset = taken.offsets[0] if self.first_offset is None else self.first_offset
         return records.select(list(map(not_, are_taken)))
 
     def _include(self, key: Decoder | None, value: Decoder | None) -> bool:
@@ -119,7 +111,7 @@ class ParquetTable:
         additions = [(self._columns[part], own) for part, own in zip(_PARTS, (key, value), strict=True) if own]
         for columns, decoder in additions:
             try:
-                columns.type_with(decoder)
+                columns.shape_with(decoder)
             except TypeConflictError as conflict:
                 self.conflict = self.conflict or printable(f"with schema {decoder.schema_id}, {conflict}")
                 return False
@@ -127,19 +119,26 @@ class ParquetTable:
             columns.include(decoder)
         return True
 
+    def row_type(self) -> pa.DataType:
+        """Return the type of the file's rows. No records may be added afterwards."""
+        for columns in self._columns.values():
+            columns.include_registered(self._topics)
+        return pa.struct(self._batch(Chunk([], [], [], [], [], [], [], [])).schema)
+
     def write(self, file: BinaryIO, *, may_be_large: bool = False) -> None:
         """Decode the records, and write a complete file. After an error it lacks its footer, so nobody reads it.
 
         With `may_be_large`, raise Failure if the footer outgrows its share of the memory.
         """
         sink = _Sink(file)
-        schema = self._batch(Chunk([], [], [], [], [], [], [], [])).schema
+        schema = file_schema(self.row_type())
+        width = columns_count(pa.struct(schema))
         with pq.ParquetWriter(
             sink, schema, compression="zstd", write_page_checksum=True, dictionary_pagesize_limit=DICTIONARY_BYTES_MAX
         ) as writer:
             try:
-                for number, row_group in enumerate(self._row_groups(), 1):
-                    if may_be_large and number * columns_count(pa.struct(schema)) > FOOTER_ENTRIES_MAX:
+                for number, row_group in enumerate(self._row_groups(width), 1):
+                    if may_be_large and number * width > FOOTER_ENTRIES_MAX:
                         raise Failure("the records are too many for one file with their columns: use --to FOLDER")  # noqa: TRY301 - the sink must be abandoned
                     writer.write_table(pa.Table.from_batches(row_group))
                     row_group.clear()
@@ -147,8 +146,7 @@ class ParquetTable:
                 sink.is_abandoned = True
                 raise
 
-    def _row_groups(self) -> Iterator[list[pa.RecordBatch]]:
-        width = sum(columns_count(columns.type) for columns in self._columns.values())
+    def _row_groups(self, width: int) -> Iterator[list[pa.RecordBatch]]:
         batches = []
         size_bytes = 0
         for chunk in self._spool.chunks(max(1, min(CHUNK_RECORDS_MAX, CHUNK_CELLS_MAX // width))):
@@ -165,8 +163,8 @@ class ParquetTable:
     def _batch(self, chunk: Chunk) -> pa.RecordBatch:
         keys = self._columns["key"].convert(chunk.topics, chunk.keys, chunk.headers)
         values = self._columns["value"].convert(chunk.topics, chunk.values, chunk.headers)
-        self._undecoded.add("key", chunk, keys.errors)
-        self._undecoded.add("value", chunk, values.errors)
+        self._misfits.add("key", chunk, keys)
+        self._misfits.add("value", chunk, values)
         times_ms: list[int | None] = list(chunk.timestamps_ms)
         if min(chunk.timestamps_ms, default=0) < 0:  # such a record has no timestamp
             times_ms = [time_ms if time_ms >= 0 else None for time_ms in chunk.timestamps_ms]
@@ -179,7 +177,33 @@ class ParquetTable:
             record_columns.TOMBSTONE: pa.array([value is None for value in chunk.values], pa.bool_()),
             record_columns.PARTITIONS_COUNT: pa.array(chunk.partitions_counts, pa.int32()),
         }
-        return pa.record_batch(values.arrays | keys.arrays | arrays)
+        arrays = values.arrays | keys.arrays | arrays
+        return pa.record_batch({name: array for name, array in arrays.items() if name not in self._left_out})
+
+
+def file_schema(row: pa.DataType) -> pa.Schema:
+    """Return the schema of a file with such rows. The fields come first, and a key or value without a type is text."""
+    fields = sorted(row, key=lambda field: field.name in record_columns.NAMES)
+    unknown = [pa.field(name, pa.null()) for name in record_columns.CONTENT.values()]
+    # Without this metadata, pandas reads a column of integers that has a null as doubles, which round the large ones.
+    nullable = {pa.int64(): "Int64", pa.uint64(): "UInt64"}
+    columns = [
+        {
+            "name": field.name,
+            "field_name": field.name,
+            "pandas_type": str(field.type),
+            "numpy_type": numpy_type,
+            "metadata": None,
+        }
+        for field in fields
+        if pa.types.is_integer(field.type)
+        and (numpy_type := nullable.get(field.type))
+        and field.name != record_columns.OFFSET
+    ]
+    return pa.schema(
+        [field.with_type(pa.string()) if field in unknown else field for field in fields],
+        {"pandas": json.dumps({"index_columns": [], "column_indexes": [], "columns": columns})},
+    )
 
 
 @contextmanager

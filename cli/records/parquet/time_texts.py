@@ -56,6 +56,12 @@ def parse_timestamp(text: str, digits: int) -> int:
     return _with_fraction(seconds, text, digits)
 
 
+def has_finer_digits(text: str, digits: int) -> bool:
+    """Return whether a parser would leave out digits of this text that are not zero."""
+    found = _FRACTION.search(text)
+    return found is not None and len(found[1].rstrip("0")) > digits
+
+
 def parse_time(text: str, digits: int) -> int:
     return parse_timestamp(f"1970-01-01T{text}", digits)
 

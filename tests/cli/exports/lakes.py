@@ -1,6 +1,7 @@
 """What the tests of exports share: destinations as their readers see them, and writes to the topic `t`."""
 
 import json
+import shutil
 from pathlib import Path
 
 from tests.cli.backups.sites import records
@@ -15,7 +16,7 @@ class Lake:
 
     def files(self):
         """The files that a reader of the topic's folder sees."""
-        return {name: data for name, data in self.all_files().items() if not name.startswith("_kraft/")}
+        return {name.removeprefix("t/"): data for name, data in self.all_files().items() if "_kraft/" not in name}
 
     def documents(self):
         return [json.loads(line) for _, data in sorted(self.files().items()) for line in data.splitlines()]
@@ -28,20 +29,29 @@ class FolderLake(Lake):
     def __init__(self, path):
         self.url = str(path)
         self.path = path / "t"
+        self.state_path = path / "_kraft/t"
 
     def all_files(self):
-        return {str(one.relative_to(self.path)): one.read_bytes() for one in self.path.rglob("*") if one.is_file()}
+        files = (one for one in self.path.parent.rglob("*") if one.is_file())
+        return {str(one.relative_to(self.path.parent)): one.read_bytes() for one in files}
 
     def remove_files(self):
         for name in self.files():
             (self.path / name).unlink()
+
+    def put(self, name, data):
+        (self.path.parent / name).parent.mkdir(parents=True, exist_ok=True)
+        (self.path.parent / name).write_bytes(data)
+
+    def delete(self, folder):
+        shutil.rmtree(self.path.parent / folder)
 
 
 class BucketLake(Lake):
     def __init__(self, bucket, name):
         self.url = f"s3://bucket/{name}?endpoint={bucket.endpoint}"
         self._bucket = bucket
-        self._prefix = f"{name}/t/"
+        self._prefix = f"{name}/"
 
     def all_files(self):
         files = self._bucket.files.items()
@@ -49,7 +59,15 @@ class BucketLake(Lake):
 
     def remove_files(self):
         for name in self.files():
-            del self._bucket.files[self._prefix + name]
+            del self._bucket.files[f"{self._prefix}t/{name}"]
+
+    def put(self, name, data):
+        self._bucket.files[self._prefix + name] = data
+
+    def delete(self, folder):
+        for name in self.all_files():
+            if name.startswith(f"{folder}/"):
+                del self._bucket.files[self._prefix + name]
 
 
 def rows(*ranges):
@@ -58,7 +76,7 @@ def rows(*ranges):
     return [(partition, offset) for partition, some in enumerate(ranges) for offset in some]
 
 
-def interrupt(*_):
+def interrupt(*_, **__):
     raise KeyboardInterrupt
 
 

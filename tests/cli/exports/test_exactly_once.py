@@ -1,6 +1,7 @@
 """X1: an export has each record once, wherever a run dies or stalls."""
 
 import asyncio
+import errno
 import itertools
 import signal
 import sys
@@ -8,7 +9,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from archive import folder_store
 from archive.folder_store import FolderStore
+from archive.frames import encode_frame
 from archive.s3_store import S3Store
 from cli.main import run
 from cli.records.consuming import drained_group
@@ -71,7 +74,7 @@ async def test_x1_duckdb_counts_each_offset_once_after_a_kill_at_any_step(site, 
         assert counts_of_duckdb(lake, tmp_path / group) == [(*row, 1) for row in rows(5, 4)], group
         assert lake.files().items() >= before.items()
         assert await committed(site, group) == {0: 5, 1: 4}
-        assert len(lake.all_files()) - len(lake.files()) == 2, "only the state, and the lock or the bucket's test"
+        assert len(lake.all_files()) - len(lake.files()) == 3, "the state, the marker, and a lock or a bucket's test"
 
 
 @pytest.mark.long
@@ -132,10 +135,72 @@ async def test_x1_files_are_durable_before_their_state_and_their_commit(site, kr
     assert durable_at_commits[-1].items() >= files.items()
     assert not any(path.endswith(".staged") for path in durable_at_commits[-1])
     for durable in syncs.states:
-        if "t/_kraft/000000000001.state" in durable:
+        if "_kraft/t/000000000001.state" in durable:
             assert set(durable.values()) >= set(files.values())
         else:
             assert files.keys().isdisjoint(durable)
+
+
+@pytest.mark.long
+async def test_a_run_that_fails_on_a_full_disk_leaves_no_staged_file(site, kraft, folder, monkeypatch):
+    def write_fully(disk, handle, data, offset):
+        if next(writes):
+            raise OSError(errno.ENOSPC, "No space left on device")
+        write_really(disk, handle, data, offset)
+
+    writes = itertools.count()
+    write_really = folder_store.write_fully
+    await write(site, 3, 2)
+    with monkeypatch.context() as patch:
+        patch.setattr(folder_store, "write_fully", write_fully)
+        assert "No space left" in (await kraft(site, *folder.export(), code=5)).err
+    assert not any(folder.all_files().values())
+    await kraft(site, *folder.export())
+    assert folder.rows() == rows(3, 2)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", [1, 2])
+async def test_the_staged_files_of_a_killed_run_are_deleted_before_new_ones_are_written(
+    site, kraft, new_lake, monkeypatch, number
+):
+    lake = new_lake("lake")
+    if number > 1:
+        await kraft(site, *lake.export())
+    await write(site, 3, 2)
+    lake.put(f"_kraft/t/{number:012}-00.staged", b"left")
+    lake.put(f"_kraft/t/{number:012}-01.staged.02.tmp", b"left")
+    with monkeypatch.context() as patch:
+        patch.setattr(ExportFolder, "stage", interrupt)
+        await kraft(site, *lake.export(), code=130)
+    assert b"left" not in lake.all_files().values()
+    await kraft(site, *lake.export())
+    assert lake.rows() == rows(3, 2)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_died", [False, True])
+async def test_x1_a_state_inside_the_topics_folder_moves_out_with_its_unfinished_step(site, kraft, new_lake, has_died):
+    lake, model = new_lake("lake"), new_lake("model")
+    await write(site, 3, 2)
+    await kraft(site, *model.export(None))
+    topic = await site.http("GET", "/topics/t")
+    state = {
+        "cluster_id": topic["cluster_id"],
+        "topic_id": topic["topic_id"],
+        "settings": {"the topic": "t", "--format": "ndjson", "--isolation": "read_committed"},
+        "positions": {0: [3], 1: [2]},
+    }
+    staged = {f"000000000007-{number}.staged": name for number, name in enumerate(model.files())}
+    lake.put("t/_kraft/000000000007.state", encode_frame(b"KEXP", {"state": state, "files": staged}))
+    lake.put("t/_kraft/000000000008-0.staged", b"left")
+    for staged_name, name in staged.items():
+        lake.put(f"t/_kraft/{staged_name}" if has_died else f"t/{name}", model.files()[name])
+    for count in (4, 5):
+        await write(site, 1)
+        await kraft(site, *lake.export(None))
+        assert lake.rows() == rows(count, 2)
+    assert [data for name, data in lake.all_files().items() if name.startswith("t/_kraft/")] == [b""]
 
 
 @pytest.mark.ci
@@ -167,7 +232,8 @@ async def test_a_run_costs_the_same_however_many_files_exist(site, kraft, bucket
             await kraft(site, *arguments)
         costs.append(len(bucket.requests))
         assert {request.query["prefix"] for request in bucket.requests if "prefix" in request.query} == {
-            "all/t/_kraft/"
+            "all/t/_kraft/",
+            "all/_kraft/t/",
         }
     assert costs[0] == costs[1]
-    assert len(bucket.files) == 13 + 2
+    assert len(bucket.files) == 13 + 3

@@ -4,6 +4,7 @@ import asyncio
 import csv
 import json
 import os
+import re
 import shutil
 import sys
 
@@ -24,7 +25,9 @@ async def test_each_run_adds_files_for_the_new_records_and_commits(site, kraft, 
     before = folder.all_files()
     assert (await kraft(site, *folder.export())).err == f"Exported 0 records to {folder.path}\n"
     assert folder.all_files() == before
-    assert len({path.stat().st_mode for path in folder.path.rglob("*.*")}) == 1, "the state is as readable as the files"
+    assert len({path.stat().st_mode for path in folder.path.parent.rglob("*.*")}) == 1, (
+        "the state is as readable as the files"
+    )
     topic_id = (await site.http("GET", "/topics/t"))["topic_id"]
     firsts = [(0, 0), (0, 3), (1, 0)]
     assert sorted(folder.files()) == [f"part-{topic_id}-{partition}-{first:020}.ndjson" for partition, first in firsts]
@@ -121,7 +124,7 @@ async def test_a_folder_refuses_another_cluster_format_or_filter(site, target, k
 async def test_x1_a_state_that_is_damaged_missing_or_old_replaces_no_file(site, kraft, folder):
     await write(site, 1)
     await kraft(site, *folder.export(None))
-    [state] = folder.path.glob("_kraft/*.state")
+    [state] = folder.state_path.glob("*.state")
     old = state.read_bytes()
     await write(site, 1)
     await kraft(site, *folder.export(None))
@@ -155,6 +158,57 @@ async def test_added_partitions_and_a_recreated_topic_begin_at_their_start(site,
     await write(site, 4)
     assert "deleted and recreated" in (await kraft(site, *arguments)).err
     assert (folder.rows(), await committed(site)) == (sorted(rows([2], [], 2) + rows(4)), {0: 4} if group else {})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("options", [("--to", "lake"), ("-g", "g", "--to", "lake"), ("-g", "g", "--drain")])
+async def test_x1_records_that_were_deleted_from_an_added_partition_are_reported(
+    site, kraft, tmp_path, monkeypatch, options
+):
+    monkeypatch.chdir(tmp_path)
+    await kraft(site, "consume", "t", *options)
+    await kraft(site, "topic", "add-partitions", "t", "-p", "3")
+    await site.cluster.led("t", 3)
+    await write(site, 0, 0, 5)
+    await trim(site, 4, partition=2)
+    assert "4 records of t were deleted" in (await kraft(site, "consume", "t", *options, code=1)).err
+    await kraft(site, "consume", "t", *options)
+
+
+@pytest.mark.ci
+async def test_x1_records_that_were_deleted_from_a_recreated_topic_are_reported(site, kraft, folder):
+    await kraft(site, *folder.export())
+    await kraft(site, "topic", "delete", "t", "-y")
+    await site.create("t", 1)
+    await write(site, 5)
+    await trim(site, 4)
+    assert "4 records of t were deleted" in (await kraft(site, *folder.export(), code=1)).err
+    assert folder.rows() == rows([4])
+
+
+@pytest.mark.long
+async def test_a_partition_that_the_first_run_has_not_read_says_where_it_begins(site, kraft, folder):
+    await write(site, 1, 5)
+    await trim(site, 4, partition=1)
+    await kraft(site, *folder.export(None), "-p", "0")
+    assert "partition 1, which now begins at offset 4" in (await kraft(site, *folder.export(None))).err
+
+
+@pytest.mark.long
+async def test_a_deleted_folder_is_refused_until_the_user_says_where_to_continue(site, kraft, new_lake):
+    lake = new_lake("lake")
+    await write(site, 2)
+    await kraft(site, *lake.export(None))
+    await write(site, 1)
+    lake.delete("t")
+    refusal = (await kraft(site, *lake.export(None), code=4)).err
+    lake.put(re.search(r"create the empty file (\S+)", refusal)[1], b"")
+    await kraft(site, *lake.export(None))
+    assert lake.rows() == rows([2])
+    lake.delete("t")
+    lake.delete(re.search(r"also delete (\S+)/ ", refusal)[1])
+    await kraft(site, *lake.export(None))
+    assert lake.rows() == rows(3)
 
 
 @pytest.mark.ci

@@ -36,13 +36,15 @@ def test_avro_fields_and_the_records_own_fields_are_typed_columns(site):
         {
             "total": Decimal("-1.50"),
             "day": dt.date(1969, 7, 20),
-            "id": uuid.UUID(int=7),
+            "id": str(uuid.UUID(int=7)),
             "sizes": [("a", [1, None])],
             "value._OFFSET": "own",
+            "_value": None,
             "_raw_value": None,
             "_value_rest": None,
             "_value_schema_id": schema_id,
             "_value_type": "Order",
+            "_value_absent": None,
             "_key": "k",
             "_raw_key": None,
             "_topic": topic,
@@ -74,6 +76,63 @@ def test_value_without_a_schema_is_text_or_bytes(site):
 def test_empty_topic_gives_a_valid_file(site):
     table = site.table(site.topic())
     assert (len(table), table.schema.field("_offset").type) == (0, pa.int64())
+
+
+def test_columns_are_those_of_the_registered_versions_whichever_the_records_have(site):
+    topic = site.topic()
+    site.register(f"{topic}-key", "long")
+    site.register(f"{topic}-value", record(("id", "boolean"), ("unused", "int")))
+    old, new = (site.register(f"{topic}-value", schema) for schema in (ORDER, ORDER_WITH_NOTE))
+    empty = site.table(topic).schema
+    assert (empty.names[:4], empty.field("_key").type) == (["id", "item", "note", "_value"], pa.int64())
+    for value in (None, "text", framed(new, ORDER_WITH_NOTE, {"id": 1, "item": "tea", "note": "soon"})):
+        write(site, topic, value)
+        assert site.table(topic).schema == empty
+    write(site, topic, framed(old, ORDER, {"id": 1, "item": "tea"}))
+    assert site.table(topic).select(["_value", "_value_absent"]).to_pydict() == {
+        "_value": [None, "text", None, None],
+        "_value_absent": [None, None, None, "note"],
+    }
+
+
+def test_text_keys_stay_text_beside_a_registered_schema_that_no_key_has(site):
+    topic = site.topic()
+    site.register(f"{topic}-key", "long")
+    write(site, topic, {"key": "k", "value": "v"})
+    assert site.table(topic)["_key"].to_pylist() == ["k"]
+
+
+def test_valid_protobuf_values_are_not_null_and_rounded_ones_are_counted(site):
+    topic = site.topic()
+    fields = "google.protobuf.Timestamp at = 1; google.protobuf.Duration wait = 2; Size size = 3;"
+    imports = "google/protobuf/timestamp.proto", "google/protobuf/duration.proto"
+    site.register(f"{topic}-value", proto(f"message O {{ {fields} }} enum Size {{ S = 0; }}", *imports), "PROTOBUF")
+    last = "9999-12-31T23:59:59.999999999Z"
+    site.write_json(topic, [{"at": "0001-01-01T00:00:00Z", "wait": "315576000000s", "size": 7}, {"at": last}])
+    ended = site.export(topic)
+    assert pq.read_table(pa.BufferReader(ended.out), columns=["at", "wait", "size", "_value_rest"]).to_pydict() == {
+        "at": [dt.datetime.min.replace(tzinfo=dt.UTC), dt.datetime.max.replace(tzinfo=dt.UTC)],
+        "wait": ["315576000000s", None],
+        "size": ["7", "S"],
+        "_value_rest": ['{"size":7}', f'{{"at":"{last}"}}'],
+    }
+    assert ended.err.startswith("1 cell had to be null or rounded, so the column _value_rest has what was written.")
+
+
+@pytest.mark.parametrize("field", ["google.protobuf.Any a", "repeated google.protobuf.Any a"])
+def test_protobuf_payload_with_unknown_fields_inside_an_any_keeps_its_bytes(site, field):
+    def nested(tag, content):
+        return bytes([tag, len(content)]) + content
+
+    topic = site.topic()
+    schema = proto(f"message A {{ {field} = 1; }} message B {{ int32 n = 1; }}", "google/protobuf/any.proto")
+    prefix = b"\0" + site.register(f"{topic}-value", schema, "PROTOBUF").to_bytes(4) + b"\0"
+    known, unknown = (
+        prefix + nested(0x0A, nested(0x0A, b"type.googleapis.com/shop.B") + nested(0x12, b"\x08\x07" + more))
+        for more in (b"", b"\x18\x01")
+    )
+    write(site, topic, known, unknown)
+    assert site.table(topic)["_raw_value"].to_pylist() == [None, unknown]
 
 
 @pytest.mark.ci
@@ -113,13 +172,13 @@ def test_versions_share_a_table_until_their_types_conflict(site):
     versions = [
         (record(("id", "int"), ("item", "string")), {"id": 1, "item": "tea"}),
         (ORDER_WITH_NOTE, {"id": 2**40, "item": "cake", "note": "soon"}),
-        (record(("id", "double")), {"id": 3.5}),
+        (record(("id", "string")), {"id": "a"}),
     ]
     old, new, other = (framed(site.register(f"{topic}-value", schema), schema, value) for schema, value in versions)
     write(site, topic, old, new, old, other, old)
     ended = site.kraft("consume", topic, "--from-beginning", "--format", "parquet", code=1)
     assert f"offset 3 of {topic}-0" in ended.err
-    assert "value.id is double, but was int64 in earlier records" in ended.err
+    assert "value.id is string, but was int64 in earlier records" in ended.err
     assert "--to FOLDER" in ended.err
     table = pq.read_table(pa.BufferReader(ended.out), columns=["id", "note"])
     assert table.to_pydict() == {"id": [1, 2**40, 1, 1], "note": [None, "soon", None, None]}
@@ -132,7 +191,7 @@ def test_conflicting_versions_that_alternate_make_two_files_in_a_folder(site):
     old, new = (framed(site.register(f"{topic}-value", schema), schema, value) for schema, value in versions)
     write(site, topic, old, new, b"plain", old, new, old)
     ended = site.kraft("consume", topic, "-g", topic, "--to", "lake", "--format", "parquet")
-    files = sorted((site.folder / "lake" / topic).glob("*.parquet"))
+    files = sorted((site.folder / "lake" / topic).glob("part-*.parquet"))
     assert [pq.read_table(file, columns=["id", "_offset"]).to_pydict() for file in files] == [
         {"id": [1, None, 1, 1], "_offset": [0, 2, 3, 5]},
         {"id": ["a", "a"], "_offset": [1, 4]},
@@ -163,7 +222,9 @@ def test_json_that_the_columns_do_not_hold_is_kept(site):
         prefix + odd.encode(),
         prefix + b"[]",
     )
-    table = site.table(topic)
+    ended = site.export(topic)
+    assert "2 cells had to be null or rounded" in ended.err
+    table = pq.read_table(pa.BufferReader(ended.out))
     assert table["id"].to_pylist() == [7, None, None]
     assert table["at"].to_pylist() == [dt.datetime(2026, 1, 1, tzinfo=dt.UTC)] * 2 + [None]
     assert table["_value_rest"].to_pylist() == [None, odd, None]
@@ -220,8 +281,8 @@ def test_ordinary_values_are_in_their_columns_and_have_no_rest(site, kind):
         ),
         "line": (closed(id={"type": "integer"}), "Line", {"id": 7}, {"id": 7}),
         "day": ({"type": "string", "format": "date"}, None, "2026-01-31", moment.date()),
-        "id": ({"type": "string", "format": "uuid"}, None, str(uuid.UUID(int=10)), uuid.UUID(int=10)),
-        "wait": (None, "google.protobuf.Duration", "-1.5s", dt.timedelta(seconds=-1.5)),
+        "id": ({"type": "string", "format": "uuid"}, None, str(uuid.UUID(int=10)), str(uuid.UUID(int=10))),
+        "wait": (None, "google.protobuf.Duration", "-1.5s", "-1.500s"),
         "content": (None, "bytes", "/w==", b"\xff"),
     }
     types = {name: case[kind == "PROTOBUF"] for name, case in cases.items() if case[kind == "PROTOBUF"]}

@@ -135,18 +135,23 @@ class AvroMaker(Maker):
         yield Kind("bytes", "BLOB", self.octets())
         yield Kind({"type": "fixed", "name": self.name(), "size": 5}, "BLOB", self.octets(5))
         yield Kind({"type": "enum", "name": self.name(), "symbols": ["A", "B", "C"]}, "VARCHAR", self.one_of(*"ABC"))
-        yield Kind(logical("string", "uuid"), "UUID", self.uuid)
-        yield Kind(logical("fixed", "uuid", name=self.name(), size=16), "UUID", self.octets(16))
+        yield Kind(logical("string", "uuid"), "VARCHAR", self.uuid)
+        yield Kind(logical("fixed", "uuid", name=self.name(), size=16), "VARCHAR", self.octets(16))
         yield Kind(logical("bytes", "decimal", precision=38, scale=9), "DECIMAL(38,9)", self.decimal(38, 9))
         money = logical("fixed", "decimal", precision=10, scale=2, size=7, name=self.name())
         yield Kind(money, "DECIMAL(10,2)", self.decimal(10, 2))
         yield Kind(logical("int", "date"), "DATE", self.one_of("0001-01-01", "1969-12-31", "2026-01-31", 5_000_000))
-        yield Kind(logical("int", "time-millis"), "TIME", self.one_of("00:00:00", "23:59:59.999"))
-        yield Kind(logical("long", "time-micros"), "TIME", self.one_of("12:30:00.000001", "23:59:59.5"))
+        yield Kind(logical("int", "time-millis"), "VARCHAR", self.one_of("00:00:00", "23:59:59.999"))
+        yield Kind(logical("long", "time-micros"), "VARCHAR", self.one_of("12:30:00.000001", "23:59:59.5"))
         for unit in ("millis", "micros", "nanos"):
-            suffix = "_NS" if unit == "nanos" else ""
-            yield Kind(logical("long", f"timestamp-{unit}"), f"TIMESTAMPTZ{suffix}", self.integer(52))
-            yield Kind(logical("long", f"local-timestamp-{unit}"), f"TIMESTAMP{suffix}", self.integer(52))
+            yield Kind(
+                logical("long", f"timestamp-{unit}"), "VARCHAR" if unit == "nanos" else "TIMESTAMPTZ", self.integer(52)
+            )
+            yield Kind(
+                logical("long", f"local-timestamp-{unit}"),
+                "VARCHAR" if unit == "nanos" else "TIMESTAMP",
+                self.integer(52),
+            )
 
 
 class JsonMaker(Maker):
@@ -191,7 +196,7 @@ class JsonMaker(Maker):
                 Kind({"type": "number"}, "DOUBLE", self.real("<d", 7, 2**53 + 1)),
                 Kind({"type": "string"}, "VARCHAR", self.one_of(*TEXTS)),
                 Kind({"enum": ["a", "b"]}, "VARCHAR", self.one_of("a", "b")),
-                Kind({"type": "string", "format": "uuid"}, "UUID", self.uuid),
+                Kind({"type": "string", "format": "uuid"}, "VARCHAR", self.uuid),
                 Kind({"type": "string", "format": "date"}, "DATE", self.one_of("2026-01-31", "0001-01-01")),
                 Kind({"type": "string", "format": "date-time"}, "TIMESTAMPTZ", self.one_of(*times)),
                 Kind({"type": ["string", "integer"]}, "JSON", self.one_of("1", 1)),
@@ -248,9 +253,9 @@ class ProtobufMaker(Maker):
                 Kind("E", "VARCHAR", self.one_of("A", "B", 77)),
                 Kind("google.protobuf.Int64Value", "BIGINT", self.integer(64)),
                 Kind("google.protobuf.BytesValue", "BLOB", self.octets()),
-                Kind("google.protobuf.Timestamp", "TIMESTAMPTZ_NS", self.one_of(*times)),
+                Kind("google.protobuf.Timestamp", "TIMESTAMPTZ", self.one_of(*times)),
                 Kind(
-                    "google.protobuf.Duration", "BIGINT", self.one_of("0s", "-0.5s", "90.000000001s", "300000000000s")
+                    "google.protobuf.Duration", "VARCHAR", self.one_of("0s", "-0.5s", "90.000000001s", "300000000000s")
                 ),
                 Kind("google.protobuf.Struct", "MAP(VARCHAR, JSON)", self.one_of({}, {"a": None, "b": [1.5, "c"]})),
                 Kind("google.protobuf.Value", "JSON", self.one_of(None, "a", {"b": 0.5})),
