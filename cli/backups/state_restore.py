@@ -49,6 +49,8 @@ from metadata.access.credentials import Credentials
 from metadata.access.quota_rules import ANY
 from metadata.group_configs import DEAD_LETTER_TOPIC
 
+PLAIN_RANGES_MAX: Final = 22_000
+"""The most ranges of jobs that fit into a request as objects. Only waiting retries make more (metadata version 16)."""
 KNOWN_SECTIONS: Final = frozenset({SCHEMAS, SCHEDULES, GROUP_SETTINGS})
 ENTRIES_AT_ONCE: Final = 1_000
 _REFUSALS: Final = frozenset({400, 404, 409, 413, 422})
@@ -291,6 +293,9 @@ def queue_restores(
         }
         del partition["has_presets"], partition["has_preset_delays"], partition["letters"]
         del partition["cancels"], partition["cancelled_count"]
+        if len(partition["unfinished"]) > PLAIN_RANGES_MAX:
+            ranges = partition.pop("unfinished")
+            partition["compact_unfinished"] = [" ".join(map(str, jobs.values())) for jobs in ranges]
         if queue.cancels or queue.cancelled_count:
             cancels = [cancel for cancel in queue.cancels if cancel[0] < end]
             partition |= {"cancels": cancels, "cancelled_count": queue.cancelled_count}

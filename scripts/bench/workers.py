@@ -3,6 +3,7 @@
     python -m scripts.bench.workers --against PATH    # the checkout PATH, with its own .venv, runs the same jobs
     python -m scripts.bench.workers --processes
     python -m scripts.bench.workers --tasks           # empty tasks beside the functions of --call
+    python -m scripts.bench.workers --retries         # a partition with 100,000 waiting retries beside one without
     python -m scripts.bench.workers --against PATH --idle
 
 All workers use one node of this checkout, one at a time and in rotation. A job notes the time and does nothing else,
@@ -31,6 +32,8 @@ NOISE: Final = 0.95
 """The lowest ratio that counts as "no slower", because two runs of the same code differ by this much."""
 TWO_PROCESSES_MIN: Final = 1.6
 TASKS_MIN: Final = 0.8
+RETRIES: Final = 100_000
+RETRIES_MIN: Final = 0.8
 COMPUTING_JOBS: Final = 150
 IDLE_WORKERS: Final = 200
 IDLE_S: Final = 60
@@ -64,7 +67,7 @@ async def work_async(address, topic, **how):
         await kraft.work(topic, awaited, **how)
 if __name__ == "__main__":
     kind, address, topic, slots = sys.argv[1:]
-    how = {"group": topic, "concurrency": int(slots), "drain": True}
+    how = {"group": topic, "concurrency": int(slots), "drain": "ready"}
     if kind == "Client":
         Client(address).work(topic, blocking, **how)
     else:
@@ -111,12 +114,30 @@ class Workers:
         Path(folder, "jobs.py").write_text(APPLICATION, encoding="utf-8")
         Path(folder, "tasks.py").write_text(TASKS, encoding="utf-8")
 
-    def rate(self, programs: Path, kind: Kind, slots: int) -> float:
-        """Jobs a second of one worker, which comes from the folder `programs` of an environment."""
+    def new_queue(self, retries_count: int = 0) -> str:
+        """Return the name of a new topic, in whose queue so many jobs wait for a retry, each with its own delay."""
         topic = f"jobs-{next(self._numbers)}"
-        count = kind.jobs_by_slots[slots]
         with Client(self._address) as kraft:
             kraft.create_topic(topic, partitions=1)
+            kraft.send_many(topic, [JOB] * retries_count)
+            while retries_count:
+                acquired = kraft.api.acquire_share_group_records(
+                    topic, {"topics": [topic], "max_records": 2_000, "timeout": 20_000}
+                )
+                receipts = [job["receipt"] for job in acquired["records"]]
+                assert receipts, f"waiting retries have stopped {retries_count} jobs"
+                retries_count -= len(receipts)
+                for half in 0, 1:  # neighbours with different delays are stored apart
+                    kraft.api.acknowledge_share_group_records(
+                        topic, {"release": receipts[half::2], "delay_ms": 3_600_000 + half, "reason": "no response"}
+                    )
+        return topic
+
+    def rate(self, programs: Path, kind: Kind, slots: int, topic: str | None = None) -> float:
+        """Jobs a second of one worker, which comes from the folder `programs` of an environment."""
+        topic = topic or self.new_queue()
+        count = kind.jobs_by_slots[slots]
+        with Client(self._address) as kraft:
             kraft.send_many(topic, [JOB] * count)
         command: tuple[object, ...] = (programs / "python", "jobs.py", kind.name, self._address, topic, slots)
         if kind.options is not None:
@@ -190,14 +211,24 @@ def task_rows(workers: Workers, name: str, slots: int, rounds: range) -> list[di
     ]
 
 
+def retry_row(workers: Workers, slots: int, rounds: range) -> dict[str, object]:
+    kind = Kind("AsyncClient", None, {1: 500, 32: 10_000})
+    programs = Path(sys.executable).parent
+    full = workers.new_queue(RETRIES)
+    empty = workers.new_queue()
+    pairs = [(workers.rate(programs, kind, slots, full), workers.rate(programs, kind, slots, empty)) for _ in rounds]
+    return compared(f"{slots} at a time with {RETRIES:,} waiting retries, to none", pairs, RETRIES_MIN)
+
+
 def main() -> None:
     options = parser(__doc__ or "")
     which = options.add_mutually_exclusive_group(required=True)
     which.add_argument("--against", metavar="PATH", type=Path, help="another checkout, such as the last release")
     which.add_argument("--processes", action="store_true", help="compare two processes with one")
     which.add_argument("--tasks", action="store_true", help="compare tasks with --call")
+    which.add_argument("--retries", action="store_true", help="compare a queue with waiting retries with one without")
     options.add_argument(
-        "--slots", type=int, choices=(1, 32), default=32, help="jobs at a time, with --against or --tasks"
+        "--slots", type=int, choices=(1, 32), default=32, help="jobs at a time, with --against, --tasks or --retries"
     )
     options.add_argument("--rounds", type=int, default=5)
     options.add_argument("--idle", action="store_true", help="with --against, compare the cost of idle workers")
@@ -223,6 +254,8 @@ def main() -> None:
             rows.append(compared("jobs that compute: two processes, to one", pairs, TWO_PROCESSES_MIN))
         if chosen.tasks:
             rows += [row for name in ("blocking", "awaited") for row in task_rows(workers, name, chosen.slots, rounds)]
+        if chosen.retries:
+            rows.append(retry_row(workers, chosen.slots, rounds))
         if chosen.against:
             for kind in KINDS:
                 theirs = chosen.against.resolve() / ".venv/bin"

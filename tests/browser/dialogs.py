@@ -16,8 +16,8 @@ WITHOUT_CHANGE = {
     "subject_view.js": 1,  # a record's schema
 }
 """How many dialogs of each file send no change."""
-ELSEWHERE = {"transactions.js": 1}
-"""Dialogs that need nodes in the test's own process. Their tests call the same checks."""
+ELSEWHERE = {"transactions.js": 1, "queue_jobs.js": 1}
+"""Dialogs that need nodes in the test's own process, or a search. Their tests call the same checks."""
 
 
 @dataclass(frozen=True)

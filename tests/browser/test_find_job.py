@@ -9,6 +9,7 @@ from playwright.async_api import expect
 from kraft_log import Client
 from kraft_log.tasks import Queue
 from tests.browser.controls import ask, button
+from tests.browser.dialog_checks import check_bad_day
 from tests.browser.messages_page import address, text, write
 from tests.faults.harness.cluster import Cluster
 from tests.waiting import until
@@ -67,6 +68,23 @@ async def test_a_pending_or_waiting_job_is_found_by_each_of_its_names(tab, node,
     await finds(tab, "nobody", "No job has this id or key")
     await tab.route("**/schedules?*match=*", lambda route: route.fulfill(status=403, json={"message": "denied"}))
     await finds(tab, "erin", "incomplete in the schedules of pending: denied")
+
+
+async def test_a_referenced_job_is_shown_and_cancelled_without_a_dead_letter(tab, node, task):
+    task.enqueue()
+    ref, later = task.enqueue().ref, task.using(delay_s=3600).enqueue().ref
+
+    await tab.goto(f"{address(node)}/queues?queue=referenced")
+    await finds(tab, later, "referenced scheduled")
+
+    async def reach():
+        await finds(tab, ref, "referenced-0 at 1 waiting")
+        return button(tab, "Cancel the job…")
+
+    await check_bad_day(tab, reach, typed={}, action="Cancel it", outcome="is cancelled", name_to_type=None)
+    await finds(tab, ref, "finished it was cancelled")
+    described = ask(node, "GET", "/share-groups/referenced")
+    assert (described["lag"], described["cancelled_count"], described["dead_count"]) == (1, 1, 0)
 
 
 async def test_a_dead_job_is_found_after_its_record_is_gone(tab, node, task):

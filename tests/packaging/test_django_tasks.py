@@ -116,6 +116,29 @@ def test_the_first_task_adds_its_topic_to_the_workers_queue_or_has_it_keep_its_j
             assert [one["topic_name"] for one in kraft.api.get_share_group(group)["partitions"]] == ["shop.default"]
 
 
+CANCELS = """
+import asyncio, datetime, django
+django.setup()
+from django.utils import timezone
+from reports import report
+
+backend = report.get_backend()
+later = report.using(run_after=timezone.now() + datetime.timedelta(hours=1))
+for result in report.enqueue(), asyncio.run(later.aenqueue()):
+    ref = result.ref
+    print(result.status, backend.state(ref).state, asyncio.run(backend.acancel(ref)), backend.state(ref).state)
+"""
+
+
+def test_a_task_is_followed_and_cancelled_by_its_reference(python, tmp_path):
+    write(tmp_path, FILES | {"settings.py": FILES["settings.py"] + "OPTIONS['group'] = 'shop'"})
+    with cluster() as nodes, Client(nodes.http_servers) as kraft:
+        kraft.create_topic("shop.default", partitions=1)
+        setup = {"cwd": tmp_path, "KRAFT_BOOTSTRAP_SERVER": nodes.http_servers, "DJANGO_SETTINGS_MODULE": "settings"}
+        lines = run(python, "-c", CANCELS, **setup).splitlines()
+    assert lines == ["READY waiting cancelled finished", "READY scheduled cancelled finished"]
+
+
 @pytest.mark.regression
 def test_declared_tasks_run_and_nothing_else(python, tmp_path):
     write(tmp_path, FILES)

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from archive.checkpoints import PartitionCopy
 from cli.backups import state_restore
 from cli.client.http_client import HttpClient
+from kraft_log.core.queues.ref_texts import written_ref
 from tests.cli.backups.queues import Q, acknowledge, acquire
 from tests.cli.backups.sites import records
 
@@ -32,6 +33,25 @@ async def test_a_queue_goes_on_with_its_unfinished_jobs(source, target, kraft, f
     assert before["presets"] == after["presets"] != {}
     assert list(await acquire(target)) == [(2, 1), (4, 1), (5, 1)]
     assert len((await target.read("dlq.q"))[2]) == 1
+
+
+@pytest.mark.parametrize("delayed_count", [0, 100_000])
+@pytest.mark.long
+async def test_a_restored_queue_has_its_cancels_and_all_waiting_retries(source, target, kraft, folder, delayed_count):
+    await source.create("t")
+    for _ in range(delayed_count // 2_000):
+        await source.write(records(*[b"job"] * 2_000))
+        receipts = list((await acquire(source, max_records=2_000)).values())
+        for half in 0, 1:  # so that each job is a range of its own
+            await acknowledge(source, release=receipts[half::2], delay_ms=3_600_000 + half)
+    await source.write(records(*[b"job"] * 7))
+    await acknowledge(source, accept=list((await acquire(source)).values()))
+    await source.http("POST", f"{Q}/jobs:cancel-ref", json={"ref": written_ref("t", 0, delayed_count + 5, b"job")})
+    await kraft(source, "backup", folder)
+    await kraft(target, "restore", folder)
+    assert list(await acquire(target, timeout=30_000)) == [(delayed_count + 4, 1), (delayed_count + 6, 1)]
+    restored = await target.http("GET", Q)
+    assert (restored["delayed_count"], restored["cancelled_count"]) == (delayed_count, 1)
 
 
 @pytest.mark.ci

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from kraft_log.core.queues.ref_texts import written_ref
 from metadata.image import LATEST_METADATA_VERSION
 from tests.faults.conftest import Form
 from tests.faults.harness.cluster import Node
@@ -101,6 +102,7 @@ def test_q1_q2_q5_a_queue_keeps_its_jobs_through_the_upgrade(
         client.create_topic("jobs", 3, {"min.insync.replicas": "2"}, replication_factor=3)
     paths = [f"/share-groups/workers-{index}" for index in range(3)]
     ends = [0, 0, 0]
+    written_counts = [0, 0, 0]
 
     def work() -> None:
         """Write 20 jobs to each partition. Each group accepts the even ones, and delays the others for an hour."""
@@ -109,6 +111,7 @@ def test_q1_q2_q5_a_queue_keeps_its_jobs_through_the_upgrade(
                 ask(one, "POST", f"/topics/jobs/partitions/{partition}/records", JOB)
         new = {(partition, ends[partition] + index) for partition in range(3) for index in range(20)}
         ends[:] = [end + 20 for end in ends]
+        written_counts[:] = [count + 20 for count in written_counts]
         for path in paths:
             left = set(new)
 
@@ -127,7 +130,7 @@ def test_q1_q2_q5_a_queue_keeps_its_jobs_through_the_upgrade(
 
             wait_until(is_done, f"the jobs of {path} are done")
             shown = ask(one, "GET", path)
-            assert (shown["lag"], shown["delayed_count"]) == (sum(ends) // 2, sum(ends) // 2)
+            assert (shown["lag"], shown["delayed_count"]) == (sum(written_counts) // 2,) * 2
 
     def restart(node: Node, release: str | None = None, *, how: int = signal.SIGTERM) -> None:
         node.environment = {} if release is None else {"PYTHONPATH": release}
@@ -146,7 +149,19 @@ def test_q1_q2_q5_a_queue_keeps_its_jobs_through_the_upgrade(
     restart(two, older.path)
     restart(two)
     restart(three)
+    for _ in range(2):
+        ask(one, "POST", "/topics/jobs/partitions/0/records", JOB)
+    cancels = [{"ref": written_ref("jobs", 0, ends[0] + index, b"job")} for index in (1, 0)]
+    unreached = {"topic_name": "jobs", "partition_id": 0, "offset": ends[0] + 1, "delivery_count": 0}
+    ends[0] += 2
+    # The previous release would not know these cancels, so none is accepted while it may come back.
+    assert "metadata version" in ask(one, "POST", f"{paths[0]}/jobs:cancel-ref", cancels[0], status=(400,))["message"]
+    assert "not reached" in ask(one, "POST", f"{paths[0]}/jobs:cancel", unreached, status=(409,))["message"]
     cluster.kraft("cluster", "upgrade")
+    for node in one, two, three:
+        wait_until(lambda node=node: ask(node, "GET", "/metadata-version")["version"] == LATEST_METADATA_VERSION)
+    for path in paths:
+        assert [ask(one, "POST", f"{path}/jobs:cancel-ref", body)["result"] for body in cancels] == ["cancelled"] * 2
     work()
     for node in one, two, three:
         restart(node, how=signal.SIGKILL)

@@ -19,6 +19,7 @@ from archive.schedule_pages import page_of
 from archive.schedules import Schedule, Timing
 from broker.access.identity import Identity
 from broker.transactions.hanging import Hanging, HangingCause, HangingList
+from kraft_log.core.queues.ref_texts import scheduled_ref, written_ref
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.requests import SetAccessControlRequest
@@ -178,6 +179,21 @@ async def test_a_reader_may_declare_the_settings_that_an_operator_has_set(api, n
     await withhold(node, Operation.ALTER_CONFIGS, GROUP, queue.name)
     body = {"topics": [queue.name], "configs": {LIMIT: "3"}, "overwrite": "declared"}
     assert (await api("PUT", queue.path, json=body)).status == 200
+
+
+async def test_a_reference_shows_no_error_and_cancels_no_schedule_beyond_the_clients_permissions(api, node, queue):
+    async def reason():
+        query = {"ref": written_ref(queue.name, 0, 0, b"job")}
+        job = (await api("GET", f"{queue.path}/jobs:state", params=query)).body
+        assert job["state"] == "dead"
+        return job["reason"]
+
+    assert await reason() is not None
+    await withhold(node, Operation.READ, TOPIC, f"dlq.{queue.name}")
+    assert await reason() is None
+    await withhold(node, Operation.WRITE, TOPIC, queue.name)
+    body = {"ref": scheduled_ref(queue.name, 1, "0" * 32)}
+    assert (await api("POST", f"{queue.path}/jobs:cancel-ref", json=body)).status in (401, 403)
 
 
 async def test_only_an_administrator_restores_schedules_for_another_owner(api, node):
