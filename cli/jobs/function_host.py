@@ -358,7 +358,7 @@ class _Host:
     def _end(self, running: _RunningJob, verdict: JobOutcome) -> None:
         is_too_late = running.job.is_overdue and not verdict.may_be_late(accepts_late=self._accepts_late)
         if running.scope is not None:
-            running.scope.end(verdict, is_too_late=is_too_late)
+            running.scope.end(verdict.name, is_too_late=is_too_late)
         delivery = running.job, "release" if is_too_late else verdict.name, monotonic() - running.started_s
         log_delivery(*delivery)
         has_line = self._sends_lines and not jobs_log.isEnabledFor(logging.INFO)  # a task may have set up logging

@@ -218,10 +218,12 @@ from django.tasks import task
 from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 
-def show(event, hint):
-    print("event", event["transaction"], event.get("user"), event["contexts"]["trace"]["trace_id"], flush=True)
+class Printer(sentry_sdk.Transport):
+    def capture_envelope(self, envelope):
+        if event := envelope.get_event():
+            print("event", event["transaction"], event.get("user"), event["contexts"]["trace"]["trace_id"], flush=True)
 
-sentry_sdk.init("http://key@127.0.0.1:1/1", before_send=show)  # it drops each event
+sentry_sdk.init("http://key@127.0.0.1:1/1", transport=Printer)
 trace.set_tracer_provider(TracerProvider())
 
 def show_trace():

@@ -142,7 +142,7 @@ async def _run_in_thread(call: _Call, on_end: Callable[[JobOutcome], None]) -> N
     result = context.run(call)
     if not isinstance(result, JobOutcome):
         getattr(result, "close", lambda: None)()
-        result = _unusable("the handler has returned a coroutine: use AsyncClient")
+        result = context.run(_unusable, "the handler has returned a coroutine: use AsyncClient")
     context.run(on_end, result)
 
 
@@ -196,6 +196,8 @@ def _verdict_for(result: object) -> JobOutcome:
 
 
 def _unusable(reason: str) -> JobOutcome:
+    if (scope := present_scope()) is not None:
+        scope.report(UnusableHandlerError(reason))
     # The delivery counts. If only this job leads to the faulty code, it would otherwise stop every worker for ever.
     return JobOutcome("release", reason, 0, stops_worker=True)
 

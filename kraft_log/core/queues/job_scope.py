@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 
     from opentelemetry.trace import Span, Tracer, TracerProvider
 
-    from kraft_log.core.queues.handlers import JobOutcome
     from kraft_log.records import Job
 
 FLUSH_S: Final = 2.0
@@ -63,7 +62,7 @@ class JobScope:
         if provider is not None:
             with contextlib.suppress(Exception):
                 self._open_span(provider, attributes)
-        self._context: Context = copy_context()
+        self._first_context: Context = copy_context()
 
     def _open_in_sentry(self, attributes: Mapping[str, str | int]) -> None:
         sentry = self._sentry
@@ -100,8 +99,10 @@ class JobScope:
             return
         self.failure = error
         if self._sentry is not None:
+            # Version 2 notes in a context variable that it has sent this exception already, as for Django's log entry.
+            context = copy_context() if present_scope() is self else self._first_context
             with contextlib.suppress(Exception):
-                self._context.run(self._sentry.capture_exception, error)
+                context.run(self._sentry.capture_exception, error)
 
     def report_timeout(self) -> None:
         """Report that the job has run past its time limit."""
@@ -112,15 +113,13 @@ class JobScope:
         frames = None if self.interruption is None else self.interruption.__traceback__
         self.report(kind(f"{self._name}: {problem}").with_traceback(frames))
 
-    def end(self, verdict: JobOutcome, *, is_too_late: bool) -> None:
+    def end(self, outcome: str, *, is_too_late: bool) -> None:
         """Report a failure for which the function has raised no exception, and end the spans."""
         if is_too_late:
             self.report_timeout()
-        elif verdict.stops_worker:
-            self._report_end(TypeError, str(verdict.reason))
-        elif verdict.name == "release" and self.interruption is not None and not self.job.has_lock:
+        elif outcome == "release" and self.interruption is not None and not self.job.has_lock:
             self._report_end(RuntimeError, "it was cancelled, because it has lost its lock")
-        self._close("release" if is_too_late else verdict.name)
+        self._close("release" if is_too_late else outcome)
 
     def end_after_loss(self, problem: str) -> None:
         """End the scope of a delivery that has run in another process, which could not report its failure."""

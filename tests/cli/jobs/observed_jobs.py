@@ -67,7 +67,7 @@ def refuse():
 
 def end_late():
     while not current_job().is_overdue:
-        time.sleep(0.01)
+        time.sleep(0.01)  # sleeps: the flag has no event
 
 
 def hang():

@@ -5,7 +5,6 @@ import contextvars
 import pytest
 
 from kraft_log import Message, ScheduledMessage
-from kraft_log.core.queues.handlers import ACCEPT
 from kraft_log.core.queues.job_scope import JobScope
 from kraft_log.records import Job
 from tests.python.harness.both_clients import take
@@ -65,5 +64,5 @@ def test_an_error_in_a_hook_of_the_application_does_not_reach_the_worker(sdk, ho
 
     provider = sdk.TracerProvider(shutdown_on_exit=False)
     provider.add_span_processor(type("Failing", (sdk.SpanProcessor,), {hook: fail})())
-    contextvars.copy_context().run(lambda: JobScope(Job(), None, provider).end(ACCEPT, is_too_late=False))
+    contextvars.copy_context().run(lambda: JobScope(Job(), None, provider).end("accept", is_too_late=False))
     assert calls == [hook]
