@@ -5,7 +5,7 @@ node of this machine `kraft down --node ID --remove` does all three.
 """
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 import click
@@ -21,7 +21,9 @@ from cli.client.cluster_partitions import (
 from cli.client.hidden_replicas import count_hidden_replicas
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.partial_results import check_complete, unanswered_in
-from cli.client.questions import ask_or_warn
+from cli.client.questions import (
+    confirm_changes,
+)
 from cli.client.voters import mark_drained, release_votes, voter_ids
 from cli.partitions.partition_move import parse_throttle, plan, run_moves
 from cli.partitions.reassignment_watch import MoveRow
@@ -30,6 +32,7 @@ from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import Column, Columns, count, nodes_text, print_document, print_rows
 from kraft_log.api_types import BrokerData
+from kraft_log.core.requests.session import CALLS
 from metadata.reassignment_plan import Move
 
 COMMANDS: Final = {
@@ -197,14 +200,7 @@ def remove(broker_id: int) -> None:
 
 def ask_before_removal(client: HttpClient, broker_ids: Sequence[int]) -> None:
     """Ask or warn if a less cautious setting would be in force without these brokers (S32, S35)."""
-    from cli.client.access_settings import removal_openings  # noqa: PLC0415 - slow to import
-    from cli.client.file_defaults import removal_changes  # noqa: PLC0415 - slow to import
-
-    def find_changes() -> Iterator[str]:
-        yield from removal_openings(client, broker_ids)
-        yield from removal_changes(client, broker_ids)
-
-    ask_or_warn(client, f"Remove {nodes_text(broker_ids, verb=False)}", find_changes)
+    confirm_changes(client, f"Remove {nodes_text(broker_ids, verb=False)}", list(map(CALLS.delete_broker, broker_ids)))
 
 
 def unregister(client: HttpClient, broker_id: int, *, timeout_s: float, asks: bool = False) -> None:

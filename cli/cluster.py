@@ -7,10 +7,17 @@ import click
 from broker.health.conditions import Condition
 from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import HttpClient
+from cli.client.questions import (
+    confirm_changes,
+    confirm_loss,
+    read_consequences,
+)
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
+from cli.terminal.plain_text import printable
 from cli.terminal.rendering import print_document
+from kraft_log.core.requests.session import CALLS
 from metadata import features
 
 COMMANDS: Final = {
@@ -54,16 +61,14 @@ def upgrade() -> None:
     if found["version"] < found["latest_version"]:
         _warn_of_tokens(client, found["version"])
         _warn_of_stored_state(client)
-        changes = _changed_defaults(client, found) + _holding_queues(client, found)
-        if invocation.assume_yes:
-            for change in changes:
-                click.echo(f"kraft: warning: {change}", err=True)
-        question = (
-            f"Raise the metadata version from {found['version']} to {found['latest_version']}? "
-            "You can't roll back to the previous release afterwards."
-        )
-        invocation.confirm("\n".join([*changes, question]))
-        client.api.update_metadata_version({"version": found["latest_version"]})
+        rise = CALLS.update_metadata_version({"version": found["latest_version"]})
+        defaults = _changed_defaults(client, found)
+        if invocation.assume_yes:  # this step is the only one at which the operator can learn of them
+            for sentence in (*(each["sentence"] for each in read_consequences(client, [rise])), *defaults):
+                click.echo(f"kraft: warning: {printable(sentence)}", err=True)
+        question = f"Raise the metadata version from {found['version']} to {found['latest_version']}?"
+        confirm_loss(client, question, [rise], details=defaults)
+        client.ask(rise)
         found = read_version(client)
         for advice in _keeping_advice(client):
             invocation.notice(advice)
@@ -80,10 +85,7 @@ def confirm() -> None:
     """
     invocation = current()
     client = HttpClient.of(invocation)
-    if invocation.may_ask:
-        invocation.confirm(
-            f"Is the cluster at {client.server} the only copy that will ever use its remote storage again?"
-        )
+    confirm_changes(client, "Confirm that no other copy will ever use the remote storage", [CALLS.confirm_places()])
     had_moved = client.api.confirm_places()["had_moved"]
     text = (
         "Confirmed: the cluster uses its remote storage again." if had_moved else "The cluster needed no confirmation."
@@ -110,18 +112,6 @@ def _changed_defaults(client: HttpClient, found: "Versions") -> list[str]:
         return list(upgrade_changes(client)) if begins_now else []
     except Failure as failure:
         return [f"The defaults in the nodes' files could not be compared: {failure.problem}."]
-
-
-def _holding_queues(client: HttpClient, found: "Versions") -> list[str]:
-    """Return the lines about the queues without workers for which the default retention begins to wait."""
-    from cli.client.holding_queues import holding_queue_lines  # noqa: PLC0415 - rare
-
-    if not found["version"] < features.WAITING_RETENTION <= found["latest_version"]:
-        return []
-    try:
-        return holding_queue_lines(client)
-    except Failure as failure:
-        return [f"The queues that would begin to hold records could not be listed: {failure.problem}."]
 
 
 def _warn_of_stored_state(client: HttpClient) -> None:

@@ -7,12 +7,15 @@ from typing import Final
 
 import click
 
-from cli.client.absolute_changes import plan_reset, reset_as_planned
+from cli.client.absolute_changes import plan_reset, planned_reset, reset_as_planned
 from cli.client.cluster_partitions import name_of, without_links
 from cli.client.completion import complete_groups, complete_topics
 from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient
-from cli.client.queue_retention import confirm_seek, queue_effects
+from cli.client.questions import (
+    confirm_changes,
+    read_consequences,
+)
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.offsets import Point, as_unix_time_ms, parse_span
@@ -122,7 +125,9 @@ def seek(
     if not rows:
         invocation.notice(f"Group {printable(name)} has no committed offsets.")
     elif dry_run:
-        invocation.notice(f"Dry run: nothing was changed.{f' {queue_effects(rows)}' if _is_of_queue(rows) else ''}")
+        found = read_consequences(client, [planned_reset(name, rows, is_queue=is_queue)])
+        sentences = (printable(consequence["sentence"]) for consequence in found)
+        invocation.notice(" ".join(["Dry run: nothing was changed.", *sentences]))
     elif not is_queue and all(row["old_offset"] is None for row in rows):  # the group may be new
         _advise_queue(invocation, client, name)
 
@@ -149,7 +154,11 @@ def _carry_out(
     """Plan the reset, ask or warn, and apply that plan. Begin again if the group has moved meanwhile."""
     for _ in range(PLANS_MAX):
         planned = plan()
-        confirm_seek(client, name, planned, is_queue=is_queue, is_to_time=is_to_time)
+        of_queue = [row for row in planned if row["dead_count"] is not None]
+        may_mean_replay = is_to_time and any(row["skipped_count"] and not row["is_replay"] for row in of_queue)
+        advice = ["Where an earlier job is unfinished, later jobs run again only with --replay."] * may_mean_replay
+        reset = planned_reset(name, planned, is_queue=is_queue)
+        confirm_changes(client, f"Seek {'queue' if of_queue else 'group'} {name}", [reset], details=advice)
         if (rows := reset_as_planned(client, name, planned, is_queue=is_queue)) is not None:
             return rows
         current().notice(f"Group {printable(name)} has moved meanwhile, so nothing was changed yet.")

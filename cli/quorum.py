@@ -9,7 +9,17 @@ import click
 
 from cli.client.cluster_partitions import parse_broker_ids, without_links
 from cli.client.http_client import HttpClient
-from cli.client.voters import POLL_S, VOTERS_TIMEOUT_S, keep_voters, voter_ids, wait_for_voters, warn_if_even
+from cli.client.questions import (
+    confirm_changes,
+)
+from cli.client.voters import (
+    POLL_S,
+    VOTERS_TIMEOUT_S,
+    keeping_voters,
+    voter_ids,
+    wait_for_voters,
+    warn_if_even,
+)
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -80,7 +90,7 @@ def add(node_id: int) -> None:
 
     Exit code 3 means that there is no such node. Exit code 4 means that the change is not possible at present.
     """
-    _change_voter(CALLS.add_voter(node_id))
+    _change_voter(f"Make node {node_id} a voter", CALLS.add_voter(node_id))
 
 
 @command()
@@ -93,13 +103,14 @@ def remove(node_id: int) -> None:
     Exit code 3 means that there is no such node. Exit code 4 means that the node is the last voter, or that the other
     voters would have no majority.
     """
-    _change_voter(CALLS.remove_voter(node_id))
+    _change_voter(f"Remove voter {node_id}", CALLS.remove_voter(node_id))
 
 
-def _change_voter(call: Call[VoterChangeData]) -> None:
+def _change_voter(action: str, call: Call[VoterChangeData]) -> None:
     invocation = current()
     client = HttpClient.of(invocation)
     was_kept = client.api.get_quorum().get("wanted_voters")
+    confirm_changes(client, action, [call])
     ids = client.ask(call)["voter_ids"]
     print_document(invocation, {"voter_ids": ids, "wanted_voters": 0}, [_voters_text(ids)])
     warn_if_even(ids)
@@ -122,7 +133,9 @@ def keep(wanted: str | None) -> None:
     invocation = current()
     client = HttpClient.of(invocation)
     if wanted is not None:
-        keep_voters(client, 0 if wanted == "off" else int(wanted))
+        change = keeping_voters(0 if wanted == "off" else int(wanted))
+        confirm_changes(client, f"Set the number of voters to {wanted}", [change])
+        client.ask(change)
     found = client.api.get_quorum()
     number = found.get("wanted_voters", 0)
     ids = voter_ids(found)

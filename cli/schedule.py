@@ -13,6 +13,9 @@ from cli.access.acl_words import principal_of
 from cli.client.cluster_partitions import without_links
 from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient
+from cli.client.questions import (
+    confirm_changes,
+)
 from cli.client.schedule_owners import warn_of_stranded_schedules
 from cli.records.producing.scheduling import ask_once, entry_of, parse_header, time_options, timing_of, with_distance
 from cli.terminal.durations import Duration
@@ -274,6 +277,8 @@ def cancel(*, topic: str, schedule_ids: tuple[str, ...]) -> None:
     invocation = current()
     ids = list(dict.fromkeys(map(_checked_id, schedule_ids)))
     client = HttpClient.of(invocation)
+    cancellations = [CALLS.cancel_schedule(topic, schedule_id) for schedule_id in ids]
+    confirm_changes(client, f"Cancel {count(len(ids), 'schedule')}", cancellations)
     missing = []
     for schedule_id in ids:
         if not ask_once(client, CALLS.cancel_schedule(topic, schedule_id))["is_cancelled"]:

@@ -11,7 +11,9 @@ import click
 from cli.client.cluster_partitions import name_of, parse_partition, without_links
 from cli.client.completion import complete_partitions, complete_transactions
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.questions import confirm_loss
+from cli.client.questions import (
+    confirm_loss,
+)
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -19,6 +21,7 @@ from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, duration, facts_line, print_document, print_rows, table_lines
 from kraft_log.api_types import HangingTransactionData, TransactionData, TransactionPartitionData
+from kraft_log.core.requests.session import CALLS
 
 _HERE: Final = "cli.transaction"
 COMMANDS: Final = {
@@ -201,9 +204,10 @@ def _abort_by_id(invocation: Invocation, name: str) -> None:
     shown = printable(name)
     client = HttpClient.of(invocation)
     meant = _find_open(client, name) if invocation.may_ask else None
-    confirm_loss(client, f"Abort the transaction of '{shown}'?", lambda: _description(meant) if meant else ())
-    start_ms = meant["start_timestamp"] if meant else None
-    found = without_links(client.api.abort_transaction(name, start_timestamp=start_ms))
+    abort = CALLS.abort_transaction(name, start_timestamp=meant["start_timestamp"] if meant else None)
+    details = list(_description(meant)) if meant else []
+    confirm_loss(client, f"Abort the transaction of '{shown}'?", [abort], details=details)
+    found = without_links(client.ask(abort))
     lines = [f"The transaction of '{shown}' is aborted."]
     if found["state"] == "PrepareAbort":
         partitions = count(found["partitions_count"], "partition")
@@ -227,7 +231,8 @@ def _find_open(client: HttpClient, name: str) -> TransactionData | None:
 def _abort_orphan(invocation: Invocation, topic: str, partition: int, producer_id: int) -> None:
     which = f"transaction of producer {producer_id} in {printable(topic)}-{partition}"
     client = HttpClient.of(invocation)
-    confirm_loss(client, f"Abort the {which}?")
-    found = client.api.using(retry=False).abort_hanging_transaction(topic, partition, {"producer_id": producer_id})
+    abort = CALLS.abort_hanging_transaction(topic, partition, {"producer_id": producer_id})
+    confirm_loss(client, f"Abort the {which}?", [abort])
+    found = client.ask(abort, retry=False)
     line = f"The {which} is aborted, from offset {found['first_offset']} on."
     print_document(invocation, found, [] if invocation.quiet else [line])

@@ -70,6 +70,11 @@ NO_EFFECTS: Final[Effects] = ()
 """Declares that no change of a setting loses data, ends a protection or stops clients."""
 
 
+def protects_data(name: str) -> bool:
+    """Whether a setting of a topic or a group may protect data, so that a tool resets it only if it is told to."""
+    return name.startswith(("retention.", "remote.", "errors.", "cleanup.", "deletion.", "min.insync."))
+
+
 def _falls(change: SettingChange) -> bool:
     return int(change.new[change.name]) < int(change.old[change.name])
 

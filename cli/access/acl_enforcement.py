@@ -8,12 +8,16 @@ import click
 from cli.access.acl_words import Resource, wanted_text
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.partial_results import check_complete, unanswered_in
+from cli.client.questions import (
+    confirm_changes,
+)
 from cli.client.schedule_owners import warn_of_stranded_schedules
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, print_document, table_lines
 from kraft_log.api_types import AccessControlData, Refusal
+from kraft_log.core.requests.session import CALLS
 
 Control = Literal["off", "report", "on"]
 MEANINGS: Final = {
@@ -56,14 +60,10 @@ def enforce(*, control: Control | None, force: bool) -> None:
     client = HttpClient.of(invocation)
     found = client.api.get_access_control()
     # The schedules are looked at before the switch, after which this user may not see them any more.
-    strands_schedules = control == "on" and warn_of_stranded_schedules(client, even_if_open=True)
-    if control == "on" and found["control"] != "on" and invocation.may_ask:
-        if found["control"] == "report" and found["refusals"]:
-            missing = count(len(found["refusals"]), "permission")
-            invocation.confirm(f"{missing} that clients used recently would be missing. Enforce the ACLs?")
-        elif strands_schedules:
-            invocation.confirm("Switch on?")
+    if control == "on":
+        warn_of_stranded_schedules(client, even_if_open=True)
     if control is not None:
+        confirm_changes(client, f"Set access control to {control}", [CALLS.update_access_control({"control": control})])
         found = _set(client, control, force=force)
     problems, unchecked = _compare_nodes(client, found)
     document = {

@@ -8,11 +8,16 @@ import click
 from broker.configuration.units import parse_bytes_per_s
 from cli.client.cluster_partitions import without_links
 from cli.client.http_client import HttpClient
+from cli.client.questions import (
+    confirm_changes,
+)
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import Column, Columns, count, print_rows, size
 from kraft_log.api_types import AlteredQuotas, QuotaData, QuotaEntityData
+from kraft_log.core.protocol.calls import Call
+from kraft_log.core.requests.session import CALLS
 from metadata.access.client_quotas import QuotaEntity
 from metadata.access.rule_flaws import never_applies, quota_flaw
 
@@ -156,7 +161,7 @@ def set_quota(
     if not limits:
         raise click.UsageError("Give a limit: --write, --read, --request-time, --partitions or --connections.")
     invocation = current()
-    alter_quota(HttpClient.of(invocation), entity, limits, is_literal=is_literal)
+    _change(HttpClient.of(invocation), entity, limits, is_literal=is_literal)
     if not invocation.is_machine_readable:
         click.echo(f"Changed the quota of {entity_text(entity)}.")
 
@@ -171,25 +176,30 @@ def delete(*, name: str | None, client: str | None, address: str | None, default
     found = next((entry for entry in _read(http) if {**entry["entity"]} == entity), None)
     if found is None:
         raise Failure(f"there is no quota of {entity_text(entity)}: kraft quota list", ExitCode.NOT_FOUND)
-    alter_quota(http, entity, dict.fromkeys(found["limits"]))
+    _change(http, entity, dict.fromkeys(found["limits"]))
     if not invocation.is_machine_readable:
         click.echo(f"Deleted the quota of {entity_text(entity)}.")
 
 
-def alter_quota(
-    http: HttpClient,
+def _change(http: HttpClient, entity: Entity, limits: Mapping[str, float | None], *, is_literal: bool = False) -> None:
+    change = quota_change(entity, limits, is_literal=is_literal)
+    confirm_changes(http, f"Change the quota of {entity_text(entity)}", [change])
+    http.ask(change)
+
+
+def quota_change(
     entity: Entity,
     limits: Mapping[str, float | None],
     *,
     is_literal: bool = False,
     validate_only: bool = False,
-) -> None:
+) -> Call[None]:
     changes: AlteredQuotas = {"data": [{"entity": cast("QuotaEntityData", entity), "limits": limits}]}
     if is_literal:
         changes["literal"] = True
     if validate_only:
         changes["validate_only"] = True
-    http.api.update_quotas(changes)
+    return CALLS.update_quotas(changes)
 
 
 def entity_text(entity: Entity) -> str:

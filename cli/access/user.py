@@ -19,7 +19,10 @@ from cli.client.completion import complete_users
 from cli.client.deletion import delete_each
 from cli.client.http_client import HttpClient
 from cli.client.login import read_password_file
-from cli.client.questions import confirm_loss
+from cli.client.questions import (
+    confirm_changes,
+    confirm_loss,
+)
 from cli.client.schedule_owners import warn_of_orphaned_schedules
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
@@ -27,6 +30,7 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
 from cli.terminal.rendering import Column, Columns, count, print_document, print_rows
 from kraft_log.core.access.saved_text import NotTextError, decode_text, encoding_of
+from kraft_log.core.requests.session import CALLS
 
 COMMANDS: Final = {
     "create": ("cli.access.user:create", "Create a user with a password."),
@@ -90,6 +94,7 @@ def password(*, name: str, file: str | None, is_random: bool) -> None:
     client = HttpClient.of(invocation)
     chosen = _new_password(invocation, name, file=file, is_random=is_random)
     _mention_spaces(invocation, chosen)
+    confirm_changes(client, f"Change the password of {name}", [CALLS.update_user_password(name, {"password": ""})])
     client.api.update_user_password(name, {"password": chosen})
     keep_password(client.server, name, chosen)
     _report(invocation, name, f"Changed the password of {name}", chosen if is_random else None)
@@ -138,12 +143,15 @@ def delete(*, names: tuple[str, ...], if_exists: bool, keep_rules: bool, force: 
     invocation = current()
     client = HttpClient.of(invocation)
     login = client.server.access.login
+    deletions = [CALLS.delete_user(name, keep_rules=keep_rules or None) for name in names]
     if login is not None and login.user in names:
         if not force:  # the node would refuse it too, but only after the users before it are deleted
             problem = f"{login.user} would be locked out, as you are logged in as that user"
             raise Failure(f"{problem}: let another administrator delete it, or add --force", ExitCode.CONFLICT)
-        confirm_loss(client, f"Delete {login.user}, the user that you are logged in as?")
+        confirm_loss(client, f"Delete {login.user}, the user that you are logged in as?", deletions)
         names = (*(name for name in names if name != login.user), login.user)  # its deletion ends the login
+    else:
+        confirm_changes(client, f"Delete {', '.join(names)}", deletions)
     delete_user = partial(client.api.delete_user, keep_rules=keep_rules or None, force=force or None)
     delete_each("user", names, delete_user, field="user_name", if_exists=if_exists)
     for name in () if keep_rules else names:

@@ -6,7 +6,7 @@ everyone without it.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property, partial
 from itertools import groupby
 from typing import NamedTuple
@@ -14,7 +14,6 @@ from typing import NamedTuple
 from broker.access.acl_changes import commands_of
 from cli.access.acl_words import (
     Resource,
-    resource_text,
     sentence,
     stored_acl,
     user_text,
@@ -32,7 +31,7 @@ from cli.client.smaller_requests import ask_in_parts
 from cli.terminal.rendering import count
 from kraft_log.api_types import AclData
 from kraft_log.core.requests.session import CALLS
-from metadata.access.acl_rules import ALLOWED_BY, ANY_PRINCIPAL, AclRules, canonical_host, covering_patterns
+from metadata.access.acl_rules import AclRules, covering_patterns
 from metadata.access.acl_set import NO_ACLS
 from metadata.access.acls import (
     ANY_NAME,
@@ -123,34 +122,17 @@ class AclPlanner:
         if state["control"] == "off" and not state["is_stored"]:
             text = "the cluster has no access control, so ACLs would do nothing: run kraft acl enforce report first"
             problems.add(self._place, text)
-        losses = list(dict.fromkeys(self._lost_permissions())) if state["control"] == "on" else []
         return Step(
             action="add_acls",
             name="",
             title=f"Add {count(len(self._added), 'ACL')}",
             lines=[sentence(acl_document(acl)) for acl in self._added],
             facts={"acls": list(map(acl_document, self._added))},
-            is_destructive=bool(losses),
-            warnings=losses,
+            changes=[
+                CALLS.batch_create_acls({"data": list(map(acl_document, some))}) for some in commands_of(self._added)
+            ],
             run=partial(_add, self._client, self._added, is_literal=any(entry.is_literal for entry in new)),
         )
-
-    def _lost_permissions(self) -> Iterator[str]:
-        """Yield a sentence for each resource that the new ACLs close, and each present allow that they restrict."""
-        patterns = {acl.pattern for acl in self._present}
-        allows: dict[str, list[Acl]] = {}
-        for acl in sorted(self._present):
-            if acl.entry.permission is Permission.ALLOW:
-                allows.setdefault(acl.entry.principal, []).append(acl)
-        for acl in self._added:
-            if self._allows_everyone and patterns.isdisjoint(covering_patterns(acl.pattern)):
-                resource = Resource(acl.pattern.resource_type.name, acl.pattern.name, acl.pattern.pattern_type.name)
-                yield f"So far, {resource_text(resource)} is open to everyone. Its first ACL shuts the others out."
-            if acl.entry.permission is Permission.DENY:
-                principals = allows if acl.entry.principal == ANY_PRINCIPAL else (acl.entry.principal, ANY_PRINCIPAL)
-                present = (allow for principal in principals for allow in allows.get(principal, ()))
-                for allow in filter(partial(_restricts, acl), present):
-                    yield f"A new deny restricts `{sentence(acl_document(allow))}`."
 
     def _is_super_user(self, principal: str) -> bool:
         decision = self._client.api.check_acls(principal=principal, operation="ALTER", resource_type="CLUSTER")
@@ -191,7 +173,7 @@ class AclPlanner:
             title=f"Remove {count(len(acls), noun, 'denies' if noun == 'deny' else None)} of {who(principal)}",
             lines=[sentence(acl_document(acl)) for acl in acls],
             facts={"acls": list(map(acl_document, acls))},
-            is_destructive=True,
+            changes=[CALLS.delete_acls(**acl_document(acl)) for acl in acls],
             run=partial(_remove, self._client, acls),
         )
 
@@ -226,16 +208,6 @@ class AclPlanner:
                     place, f"{who(principal)} would be locked out, and could not {lost}: {advice}"
                 )
                 return
-
-
-def _restricts(deny: Acl, allow: Acl) -> bool:
-    """Whether a deny and an allow of the same user have an operation, a host and a resource in common."""
-    hosts = {canonical_host(deny.entry.host), canonical_host(allow.entry.host)}
-    return (
-        (deny.entry.operation is Operation.ALL or allow.entry.operation in ALLOWED_BY[deny.entry.operation])
-        and len(hosts - {ANY_NAME}) <= 1
-        and (deny.pattern in covering_patterns(allow.pattern) or allow.pattern in covering_patterns(deny.pattern))
-    )
 
 
 def _add(client: HttpClient, acls: Sequence[Acl], *, is_literal: bool) -> None:

@@ -11,7 +11,7 @@ from cli.access.acl import notice_control
 from cli.applying.acls import AclPlanner
 from cli.applying.files import read_files
 from cli.applying.groups import plan_groups
-from cli.applying.plan import Plan, Planning, Right, Step
+from cli.applying.plan import Plan, Planning, Right, Step, judged
 from cli.applying.quotas import plan_quotas
 from cli.applying.subjects import SubjectPlanner
 from cli.applying.topics import TopicPlanner
@@ -45,7 +45,7 @@ def apply(*, files: tuple[Path, ...], dry_run: bool, remove_denies: bool, export
       kraft apply kraft.toml --dry-run         exit code 7 if the cluster differs
 
     It changes only what the files name, and never deletes a topic, a subject or a user. Without a terminal, a step that
-    deletes data or takes permissions away needs --yes. The plan marks such a step with "!".
+    can lose data, ends a protection or takes permissions away needs --yes. The plan marks such a step with "!".
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     if exports == bool(files):
@@ -74,7 +74,9 @@ def apply(*, files: tuple[Path, ...], dry_run: bool, remove_denies: bool, export
         raise click.exceptions.Exit(ExitCode.DIFFERS if plan.steps or plan.drift else ExitCode.OK)
     destructive_count = sum(step.is_destructive for step in plan.steps)
     if destructive_count and not (asks or invocation.assume_yes):
-        problem = f"{count(destructive_count, 'step')} would delete data or permissions, so nothing was changed"
+        problem = (
+            f"{count(destructive_count, 'step')} would lose data, a protection or permissions, so nothing was changed"
+        )
         raise Failure(f"{problem}: confirm with --yes")
     _run(plan.steps)
     _report(client, plan)
@@ -104,7 +106,7 @@ def make_plan(planning: Planning, wanted: Wanted, *, removes_denies: bool) -> Pl
     ]
     acl_planner.check_own_rights([*_rights_to_plan(wanted), *(right for step in steps for right in step.needs)])
     planning.problems.check()
-    return Plan(cluster_id, steps, sorted(planning.drift))
+    return Plan(cluster_id, judged(planning.client, steps), sorted(planning.drift))
 
 
 def _current_cluster_id(client: HttpClient) -> str:

@@ -1,17 +1,18 @@
 """A plan: the steps that make a cluster match the files, and the differences that no step removes."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import NamedTuple
 
 from cli.applying.places import Problems
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.login import Login
-from cli.client.questions import FindLosses, count_losses
+from cli.client.questions import Changes, read_consequences
 from cli.terminal.failure import ExitCode
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count
+from kraft_log.api_types import Consequence
 from metadata.access.acls import Operation, ResourceType
 
 
@@ -31,8 +32,9 @@ class Step:
     lines: Sequence[str] = ()
     facts: Mapping[str, object] = field(default_factory=dict)
     """What `title` and `lines` say, for JSON."""
+    changes: Changes = field(default=(), compare=False)
+    """The requests that `run` sends, from which `judged` learns the next two fields."""
     is_destructive: bool = False
-    """Whether the step deletes data or permissions."""
     warnings: Sequence[str] = field(default=(), compare=False)
     """They are not compared, because their counts change with each record that is written."""
     needs: Sequence[Right] = ()
@@ -42,6 +44,23 @@ class Step:
     def document(self) -> dict[str, object]:
         shown = {"action": self.action, "name": self.name, "title": self.title, **self.facts}
         return shown | {"is_destructive": self.is_destructive, "warnings": list(self.warnings)}
+
+
+def judged(client: HttpClient, steps: Sequence[Step]) -> list[Step]:
+    """Return the steps with their consequences. The node is asked about all steps at once."""
+    step_indexes = [index for index, step in enumerate(steps) for _ in step.changes]
+    of_steps = [list[Consequence]() for _ in steps]
+    for consequence in read_consequences(client, [change for step in steps for change in step.changes]):
+        for index in {step_indexes[change_index] for change_index in consequence["change_indexes"]}:
+            of_steps[index].append(consequence)
+    return [
+        replace(
+            step,
+            is_destructive=any(consequence["is_destructive"] for consequence in found),
+            warnings=[*(consequence["sentence"] for consequence in found), *step.warnings],
+        )
+        for step, found in zip(steps, of_steps, strict=True)
+    ]
 
 
 class Drift(NamedTuple):
@@ -119,6 +138,3 @@ class Planning:
         """Raise the refusal of a rehearsal, unless it only denies a change to the user of a dry run."""
         if not (self.is_dry_run and failure.exit_code is ExitCode.DENIED):
             raise failure
-
-    def losses(self, find_losses: FindLosses) -> list[str]:
-        return count_losses(find_losses, timeout_s=self.client.timeout_s)

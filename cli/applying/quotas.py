@@ -6,7 +6,7 @@ from typing import NamedTuple, cast
 
 from msgspec import structs
 
-from cli.access.quota import Entity, alter_quota, entity_text
+from cli.access.quota import Entity, entity_text, quota_change
 from cli.applying.acls import flaw_text
 from cli.applying.places import Place
 from cli.applying.plan import Planning, Right, Step
@@ -71,11 +71,11 @@ def _step(
 ) -> Step:
     names: Entity = {field: name or None for field, name in structs.asdict(entity).items() if name is not None}
     limits = {key.value: limit for key, limit in changes.items()}
-    alter = partial(alter_quota, planning.client, names, limits, is_literal=quota.is_literal)
+    build = partial(quota_change, names, limits, is_literal=quota.is_literal)
     if any(changes.values()) and (refusal := flaw_text("quota", quota_flaw(entity), is_literal=quota.is_literal)):
         planning.problems.add(quota.place, refusal)
     else:
-        planning.rehearse(partial(alter, validate_only=True))
+        planning.rehearse(partial(planning.client.ask, build(validate_only=True)))
 
     def shown(key: QuotaKey, limit: float | None) -> str | float:
         return "none" if limit is None else limit_value(key, limit)
@@ -91,5 +91,6 @@ def _step(
         ],
         facts={"entity": names, "changes": [{"name": key, "old": old.get(key), "new": limits[key]} for key in limits]},
         needs=[Right(Operation.ALTER_CONFIGS, ResourceType.CLUSTER, CLUSTER_NAME)],
-        run=alter,
+        changes=[build()],
+        run=partial(planning.client.ask, build()),
     )

@@ -6,9 +6,9 @@ from typing import Final, NamedTuple
 from broker.configuration.units import without_unit
 from cli.applying.wanted import DEFAULT, Settings
 from kraft_log.api_types import AlteredConfig, GroupConfigData, TopicConfigData
+from metadata.consequences import protects_data
 from metadata.group_configs import SHARE_DECLARED, SHARE_PAUSED
-from metadata.remote.topic_rules import CLEANUP_POLICY
-from metadata.topic_configs import DELETION_PROTECTION, MIN_IN_SYNC, MIRROR_SOURCE, RETENTION_JOBS
+from metadata.topic_configs import MIRROR_SOURCE, RETENTION_JOBS
 
 LEFT_ALONE: Final = {
     MIRROR_SOURCE: "only kraft mirror and kraft restore change it",
@@ -17,8 +17,6 @@ LEFT_ALONE: Final = {
     SHARE_DECLARED: "the queue's code stores it",
 }
 """The settings that are a state, and no configuration, each with the reason."""
-_PROTECTING: Final = ("retention.", "remote.", "errors.", CLEANUP_POLICY, DELETION_PROTECTION, MIN_IN_SYNC)
-"""How the names of the settings begin that change only if a file names them, because they protect data."""
 _UNITS: Final = {".ms": ("d", "h", "m", "s"), ".bytes": ("TB", "TiB", "GB", "GiB", "MB", "MiB")}
 _UNITS_MAX: Final = 100_000
 """A value with more of a unit than this is no easier to read than the plain number."""
@@ -58,7 +56,7 @@ def compare(own: Mapping[str, str], wanted: Settings) -> Comparison:
         new = wanted[name].value if name in wanted else None
         if new == own.get(name):
             continue
-        if name in wanted or not name.startswith(_PROTECTING):
+        if name in wanted or not protects_data(name):
             found.changes.append(Change(name, own.get(name), new))
         else:
             value = _shown(name, own[name])

@@ -11,7 +11,7 @@ from pathlib import Path
 from cli.applying.plan import Drift, Planning, Right, Step
 from cli.applying.wanted import DEFAULT, Wanted, WantedReference, WantedSubject
 from cli.client.http_client import RequestFailure
-from cli.schemas.registrations import Drafts, refuse, register_schema, set_level
+from cli.schemas.registrations import Drafts, level_change, refuse, register_schema, set_level
 from cli.schemas.schema_files import Body, body_of
 from cli.terminal.failure import Failure
 from kraft_log.api_types import RegisteredSchema, SchemaReference
@@ -96,6 +96,7 @@ class SubjectPlanner:
             title=f"Change the compatibility of {owner}: {old or DEFAULT} -> {new or DEFAULT}",
             facts={"old": old, "new": new},
             needs=[right],
+            changes=[level_change(name, new)],
             run=partial(set_level, self._client, name, new),
         )
         self._steps.append(step)

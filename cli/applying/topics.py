@@ -4,7 +4,7 @@ A list leaves out what the user may not see. So a topic counts as missing only i
 created or does not exist, or if nothing is hidden from this user.
 """
 
-from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping
 from functools import cached_property, partial
 from shlex import quote
 from typing import Final, NamedTuple
@@ -14,32 +14,22 @@ from cli.applying.settings import Change, compare, own_settings
 from cli.applying.wanted import Placed, WantedTopic
 from cli.client.cluster_partitions import is_internal, list_brokers
 from cli.client.concurrent_requests import ask_each
-from cli.client.configs import alter_configs
+from cli.client.configs import alter_configs, alteration
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.ordered_queues import lost_order_text, ordered_queues
-from cli.client.queue_retention import new_topic_losses
-from cli.client.setting_losses import topic_setting_losses
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import count
 from cli.topic import CONFIGS_PAGE
 from kraft_log.api_types import NewTopic, TopicConfigData, TopicData
+from kraft_log.core.requests.session import CALLS
 from metadata.access.acls import Operation, ResourceType
-from metadata.image import LATEST_METADATA_VERSION
 from metadata.keeping import GROWING, GROWN_MIN_IN_SYNC_REPLICAS
-from metadata.remote.topic_rules import STORAGE_ENABLE, has_remote_storage, is_compacted
-from metadata.retention_changes import keeps_less, stops_waiting
+from metadata.remote.topic_rules import STORAGE_ENABLE, has_remote_storage
 from metadata.topic_configs import (
     MIN_IN_SYNC,
-    RETENTION_QUEUE,
-    RETENTION_WAITS,
-    in_force,
-    retention_of,
-    retention_waits,
 )
 
 SINGLE_READS_MAX: Final = 50
 """For more topics than this, the settings of all topics are listed."""
-_KEPT_BY_COMPACTION: Final = {"delete.retention.ms": "tombstones", "min.compaction.lag.ms": "replaced records"}
 
 
 class TopicSteps(NamedTuple):
@@ -71,7 +61,6 @@ class TopicPlanner:
         self._settings: dict[str, list[TopicConfigData]] = {}
         self._accepted: set[Hashable] = set()
         """The changes that the cluster has accepted in a rehearsal for some topic."""
-        self._defaults: dict[str, str] = {}
 
     def plan(self) -> TopicSteps:
         steps = TopicSteps([], [])
@@ -81,24 +70,16 @@ class TopicPlanner:
         self._check_collisions()
         if len(self._wanted.keys() & self._listed.keys()) > SINGLE_READS_MAX:
             self._settings = read_settings(self._client, self._wanted)
-        if any(self._grows(name, topic) for name, topic in self._listed.items()):
-            queues = ordered_queues(self._client)
-        else:
-            queues = {}
 
         def plan_topic(name: str) -> list[Step]:
             with self._planning.problems.at(self._wanted[name].place):
-                return self._steps(name, queues.get(name, ()))
+                return self._steps(name)
             return []
 
         for of_topic in ask_each(self._client, plan_topic, self._wanted):
             for step in of_topic:
                 (steps.creations if step.action == "create_topic" else steps.changes).append(step)
         return steps
-
-    def _grows(self, name: str, topic: TopicData) -> bool:
-        wanted = self._wanted[name].partitions if name in self._wanted else None
-        return wanted is not None and wanted.value > topic["partitions_count"]
 
     def _check_collisions(self) -> None:
         """Find new names that collide, because a rehearsal does not know the other new topics."""
@@ -108,7 +89,7 @@ class TopicPlanner:
                 text = f"the name collides with {other}, because names that differ only in . and _ are one in metrics"
                 self._planning.problems.add(topic.place, text)
 
-    def _steps(self, name: str, queues: Sequence[str]) -> list[Step]:
+    def _steps(self, name: str) -> list[Step]:
         topic = self._listed.get(name)
         if topic is None and (creation := self._creation(name)) is not None:
             return [creation]
@@ -116,7 +97,7 @@ class TopicPlanner:
         if is_internal(topic):
             raise Failure("this is an internal topic: leave it out")
         self._check_replicas(name, topic)
-        return [step for step in (self._configuration(name, topic), self._growth(name, topic, queues)) if step]
+        return [step for step in (self._configuration(name, topic), self._growth(name, topic)) if step]
 
     def _rehearse_once(self, change: Hashable, validate: Callable[[], object]) -> None:
         """Let the cluster check a change, unless it has accepted the same for another topic, and no ACL can matter."""
@@ -145,14 +126,13 @@ class TopicPlanner:
             self._planning.refuse(failure)
         changes = [Change(key, None, value) for key, value in settings.items()]
         counts = [count(number, noun) for number, noun in ((partitions, "partition"), (replicas, "replica")) if number]
-        queue = settings.get(RETENTION_QUEUE)
         return Step(
             action="create_topic",
             name=name,
             title=f"Create topic {name}" + (f" with {' and '.join(counts)}" if counts else ""),
             lines=[change.line() for change in changes],
             facts={"partitions": partitions, "replication_factor": replicas, "settings": settings},
-            warnings=self._planning.losses(partial(new_topic_losses, self._client, name, queue)) if queue else (),
+            changes=[CALLS.create_topic(request)],
             needs=[Right(Operation.CREATE, ResourceType.TOPIC, name)],
             run=partial(self._client.api.create_topic, request),
         )
@@ -178,7 +158,7 @@ class TopicPlanner:
             text = f"the topic has {count(replicas, 'replica')}: write that, or first change it with `{move}`"
             self._planning.problems.add(wanted.place, text)
 
-    def _growth(self, name: str, topic: TopicData, queues: Sequence[str]) -> Step | None:
+    def _growth(self, name: str, topic: TopicData) -> Step | None:
         wanted = self._wanted[name].partitions
         old = topic["partitions_count"]
         if wanted is None or wanted.value == old:
@@ -191,15 +171,15 @@ class TopicPlanner:
             self._planning.drift.append(Drift("topic", name, text))
             return None
         self._check_may_alter(name, wanted)
-        moves = "Keys will move: new records of a key may go to another partition than its old records."
+        growth = CALLS.update_partition_count(name, {"partitions_count": wanted.value})
         return Step(
             action="add_partitions",
             name=name,
             title=f"Add partitions to topic {name}: {old} -> {wanted.value}",
             facts={"topic_id": topic["topic_id"], "old": old, "new": wanted.value},
-            warnings=[lost_order_text(queues) or moves],
+            changes=[growth],
             needs=[Right(Operation.ALTER, ResourceType.TOPIC, name)],
-            run=partial(self._client.api.update_partition_count, name, {"partitions_count": wanted.value}),
+            run=partial(self._client.ask, growth),
         )
 
     def _check_may_alter(self, name: str, wanted: Placed[int]) -> None:
@@ -225,15 +205,13 @@ class TopicPlanner:
         # What a tiered topic accepts also depends on where its records are.
         shape = (name if has_remote_storage(own) else None, *own.items(), *changes)
         self._planning.rehearse(lambda: self._rehearse_once(shape, validate))
-        losses = self._losses(name, own, changes)
         return Step(
             action="configure_topic",
             name=name,
             title=f"Change topic {name}",
             lines=[change.line() for change in changes],
             facts={"topic_id": topic["topic_id"], "changes": [change._asdict() for change in changes]},
-            is_destructive=bool(losses),
-            warnings=losses,
+            changes=[alteration("topic", name, requests)],
             needs=[Right(Operation.ALTER_CONFIGS, ResourceType.TOPIC, name)],
             run=partial(alter_configs, self._client, "topic", name, requests),
         )
@@ -254,42 +232,3 @@ class TopicPlanner:
         if rows["default.replication.factor"]["value"] == str(GROWING) and rows[MIN_IN_SYNC]["is_default"]:
             settings[MIN_IN_SYNC] = str(GROWN_MIN_IN_SYNC_REPLICAS)
         return settings
-
-    def _losses(self, name: str, own: Mapping[str, str], changes: Sequence[Change]) -> list[str]:
-        """Return what the changes delete, now or later. The node counts only where something may be lost."""
-        if not self._defaults:
-            self._defaults = _inherited(self._client.api.list_topic_configs(name)["data"])
-        changed = {**own, **{change.name: change.new for change in changes}}
-        after = {key: value for key, value in changed.items() if value is not None}
-        old, new = (retention_of(settings, self._defaults) for settings in (own, after))
-        is_shorter = keeps_less(old, new)
-        names_queue = after.get(RETENTION_QUEUE, "") not in ("", own.get(RETENTION_QUEUE))
-        losses = []
-        if is_shorter or names_queue or stops_waiting(old | _waiting(own), new | _waiting(after)):
-            requests = [change.request() for change in changes]
-            losses = self._planning.losses(partial(topic_setting_losses, self._client, name, requests))
-        if not losses and (is_shorter or names_queue):
-            losses.append("No record is deleted now, but the topic will keep less than before.")
-        return [*losses, *_unpreviewed_losses(own, after, self._defaults)]
-
-
-def _inherited(rows: Sequence[TopicConfigData]) -> dict[str, str]:
-    """Return the values that apply to a topic without settings of its own."""
-    return {
-        row["name"]: synonym["value"]
-        for row in rows
-        for synonym in reversed(row["synonyms"])
-        if synonym["source"] != "DYNAMIC_TOPIC_CONFIG"
-    }
-
-
-def _waiting(settings: Mapping[str, str]) -> dict[str, str]:
-    return {RETENTION_WAITS: "true" if retention_waits(settings, LATEST_METADATA_VERSION) else "false"}
-
-
-def _unpreviewed_losses(own: Mapping[str, str], after: Mapping[str, str], defaults: Mapping[str, str]) -> Iterator[str]:
-    if has_remote_storage(own) and not has_remote_storage(after):
-        yield "The topic's records in remote storage are deleted, also those that no disk has."
-    for key, records in _KEPT_BY_COMPACTION.items() if is_compacted(after, defaults) else ():
-        if int(in_force(key, after, defaults)) < int(in_force(key, own, defaults)):
-            yield f"Compaction deletes {records} sooner, because {key} falls."

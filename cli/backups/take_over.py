@@ -90,7 +90,7 @@ async def take_over(
         current().notice(lines_text(heading, sorted(line for lines in lost.values() for line in lines)))
     running = await running_groups(client, groups)
     note_revived_schedules(keep_topics(checkpoint, lambda topic: topic.name in own))
-    _confirm(client, store, checkpoint, damaged, running, is_newest=newest_number == checkpoint.number)
+    _confirm(client, store, checkpoint, damaged, running, plan=plan, is_newest=newest_number == checkpoint.number)
     # Up to here this run has only checked, and has changed nothing.
     problems = await state_restore.restore_access(client, checkpoint.access, present.access)
     problems += await state_restore.restore_settings(client, checkpoint, present, has_store=True)
@@ -341,12 +341,12 @@ def _confirm(
     damaged: DamagedTopics,
     running: list[str],
     *,
+    plan: NewestCheckpoint,
     is_newest: bool,
 ) -> None:
     sentences = [_describe(store, checkpoint, is_newest=is_newest)]
     if not is_newest:
         sentences.append("What only later checkpoints have is deleted.")
-    sentences.append("If that cluster still runs elsewhere, it loses its remote storage.")
     if replaced := sorted(damaged.earlier_topics):
         sentences.append(f"These topics are damaged, and come from the checkpoint before: {names_text(replaced)}.")
     if unusable := sorted(damaged.reasons.keys() - damaged.earlier_topics.keys()):
@@ -354,4 +354,4 @@ def _confirm(
     if running:
         names = names_text(running)
         sentences.append(f"These groups have members or workers, so their offsets can't be restored: {names}.")
-    confirm_loss(client, printable(" ".join([*sentences, "Take over the remote storage?"])))
+    confirm_loss(client, "Take over the remote storage?", [CALLS.take_over_store(plan)], details=sentences)

@@ -23,7 +23,7 @@ from cli.client.cluster_partitions import in_service, list_brokers, list_topics
 from cli.client.concurrent_requests import ask_each
 from cli.client.configs import opening_changes
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.questions import ask_or_warn
+from cli.client.questions import ask_or_warn, name_cluster
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from kraft_log.api_types import NewTopic
@@ -107,7 +107,7 @@ def confirm_compaction(client: HttpClient, copies: Sequence[TopicCopy], choices:
                 yield f"Then {compacted_letters_text(name)}."
 
     if compacted:
-        ask_or_warn(client, "Restore with these settings", find_losses)
+        ask_or_warn(name_cluster(client), "Restore with these settings", list(find_losses()))
 
 
 def _configs_of(copy: TopicCopy, choices: TopicChoices, metadata_version: int) -> dict[str, str]:

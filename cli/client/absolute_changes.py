@@ -4,7 +4,15 @@ from collections.abc import Sequence
 
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import Failure
-from kraft_log.api_types import GroupOffsetReset, NewOffset, ResetOffsetData, RetryRequest, RetryResponse
+from kraft_log.api_types import (
+    GroupOffsetReset,
+    NewOffset,
+    ResetOffsetData,
+    ResetOffsetDataList,
+    RetryRequest,
+    RetryResponse,
+)
+from kraft_log.core.protocol.calls import Call
 from kraft_log.core.protocol.error_codes import OFFSET_MOVED, TOPIC_NOT_FOUND
 from kraft_log.core.requests.session import CALLS
 
@@ -29,13 +37,18 @@ def plan_reset(client: HttpClient, group: str, reset: GroupOffsetReset, *, is_qu
     return rows
 
 
+def planned_reset(group: str, planned: Sequence[ResetOffsetData], *, is_queue: bool) -> Call[ResetOffsetDataList]:
+    """Return the request that does no more than the rows of a dry run say."""
+    build = CALLS.reset_share_group_offsets if is_queue else CALLS.reset_consumer_group_offsets
+    return build(group, {"offsets": list(map(_new_offset, planned))})
+
+
 def reset_as_planned(
     client: HttpClient, group: str, planned: Sequence[ResetOffsetData], *, is_queue: bool
 ) -> list[ResetOffsetData] | None:
     """Set exactly the planned offsets, and return the rows. Return None if that would do more than the plan says."""
-    build = CALLS.reset_share_group_offsets if is_queue else CALLS.reset_consumer_group_offsets
     try:
-        done = client.ask(build(group, {"offsets": list(map(_new_offset, planned))}), repeatable=True)["data"]
+        done = client.ask(planned_reset(group, planned, is_queue=is_queue), repeatable=True)["data"]
     except RequestFailure as failure:
         if failure.error_code == OFFSET_MOVED and not failure.outcome_is_unknown:
             return None

@@ -5,7 +5,7 @@ them yet is asked for them if it is running.
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from broker.access.token_settings import AUDIENCE_KEY
@@ -27,9 +27,7 @@ from metadata.access.file_access import (
     SUPER_USERS,
     AccessFile,
     acl_settings,
-    allows_everyone,
     common_super_users,
-    shared_issuers,
 )
 
 COPIED_IF_EQUAL: Final = (ALLOW_EVERYONE, ISSUER, AUDIENCE_KEY, USER_CLAIM, MAPPING_RULES)
@@ -114,30 +112,3 @@ def copied_access(files: Mapping[int, AccessFile], settings: Mapping[str, str]) 
     if super_users := common_super_users(with_authorizer or of_all):
         copied[SUPER_USERS] = ";".join(sorted(super_users))
     return copied
-
-
-def removal_openings(client: HttpClient, node_ids: Collection[int]) -> Iterator[str]:
-    """Yield a sentence for each way in which the other nodes would let other clients in without these nodes' files."""
-    files = _stated_access(client)
-    staying = [file for node_id, file in files.items() if node_id not in node_ids]
-    if not staying or not access_differences(files):
-        return
-    without = f"Without {nodes_text(sorted(node_ids), verb=False)}"
-    state = client.api.get_access_control()
-    is_stored = state.get("is_stored", False)
-    before = [acl_settings(file) for file in files.values()]
-    after = [acl_settings(file) for file in staying]
-    loses_authorizer = any(file.has_authorizer for file in before) and not any(file.has_authorizer for file in after)
-    opens_to_everyone = allows_everyone(after, is_stored=is_stored) and not allows_everyone(before, is_stored=is_stored)
-    if state["control"] == "on":
-        if loses_authorizer and not is_stored:
-            yield (
-                f"{without}, no file has {AUTHORIZER}, so every client may do everything at once. "
-                "To keep the ACLs enforced, first run `kraft acl grant NAME admin` and `kraft acl enforce on`."
-            )
-        elif opens_to_everyone:
-            yield f"{without}, {ALLOW_EVERYONE}=true comes into force, which opens every resource that has no ACL."
-        if any(file.super_users for file in before) and not any(file.super_users for file in after):
-            yield f"{without}, no file has {SUPER_USERS}, so only ACLs can make a user an administrator."
-    if any(shared_issuers(own, files.values()) and not shared_issuers(own, staying) for own in staying):
-        yield f"{without}, the nodes that name no single {ISSUER} accept tokens of any issuer."

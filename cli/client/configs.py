@@ -1,21 +1,26 @@
 """Show and change the settings of a topic or a group."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final, Literal
 
 import click
 
 from cli.client.cluster_partitions import without_links
 from cli.client.http_client import HttpClient
-from cli.client.queue_retention import CLEANUP_POLICY, DEAD_LETTER_TOPIC, RETENTION_QUEUE, warn_if_only_compacted
-from cli.client.setting_losses import confirm_topic_changes, warn_if_letters_compacted
+from cli.client.questions import (
+    confirm_changes,
+)
 from cli.terminal.compression_notice import COMPRESSION_NOTICE, sets_codec
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, print_rows
 from kraft_log.api_types import AlteredConfig, GroupConfigData, TopicConfigData
-from metadata.topic_configs import TAKES_DEAD_LETTERS
+from kraft_log.core.protocol.calls import Call
+from kraft_log.core.requests.session import CALLS
+from metadata.remote.topic_rules import CLEANUP_POLICY
+from metadata.topic_configs import RETENTION_QUEUE
 
 
 def _source_text(row: TopicConfigData | GroupConfigData) -> str:
@@ -45,8 +50,7 @@ def change_or_show(
     ]
     changes += [{"name": key, "operation": "DELETE"} for key in deleted]
     if changes:
-        if kind == "topic":
-            confirm_topic_changes(client, name, changes)
+        confirm_changes(client, f"Change {kind} {name}", [alteration(kind, name, changes)])
         alter_configs(client, kind, name, changes)
         if any(change["name"] in (RETENTION_QUEUE, CLEANUP_POLICY) for change in changes):
             warn_if_only_compacted(client, name)
@@ -56,27 +60,33 @@ def change_or_show(
     print_rows(invocation, _COLUMNS, [without_links(entry) for entry in list_configs(client, kind, name)])
 
 
+def alteration(kind: Literal["topic", "group"], name: str, changes: Sequence[AlteredConfig]) -> Call[None]:
+    build = CALLS.update_topic_config_batch if kind == "topic" else CALLS.update_group_config_batch
+    return build(name, {"data": changes})
+
+
 def alter_configs(
     client: HttpClient, kind: Literal["topic", "group"], name: str, changes: Sequence[AlteredConfig]
 ) -> None:
     """Change settings of a topic or a group in one request, so that either all changes apply or none."""
-    alter = client.api.update_topic_config_batch if kind == "topic" else client.api.update_group_config_batch
-    alter(name, {"data": changes})
+    client.ask(alteration(kind, name, changes))
     if any(sets_codec(change["name"], change.get("value")) for change in changes):
         current().notice(f"{COMPRESSION_NOTICE}.")
-    names = {change["name"] for change in changes}
-    if kind == "topic" and not names.isdisjoint((CLEANUP_POLICY, TAKES_DEAD_LETTERS)):
-        warn_if_letters_compacted(client, name)
-    if kind == "group" and DEAD_LETTER_TOPIC in names and (topic := _dead_letter_topic(client, name)):
-        warn_if_letters_compacted(client, topic, is_named_by_group=True)
 
 
-def _dead_letter_topic(client: HttpClient, group: str) -> str | None:
-    """Return the group's dead-letter topic, which may be its preset, or None if this user may not ask for it."""
-    try:
-        return client.api.get_group_config(group, DEAD_LETTER_TOPIC)["value"]
-    except Failure:
-        return None
+def warn_if_only_compacted(client: HttpClient, topic: str) -> None:
+    """Warn if the topic names a queue, but its `cleanup.policy` lets no finished job be deleted.
+
+    Call it after a change, because the policy can also come from the cluster's defaults.
+    """
+    with suppress(Failure):  # the change has succeeded, even if this user may not read the settings
+        settings = {row["name"]: row["value"] or "" for row in client.api.list_topic_configs(topic)["data"]}
+        if settings.get(RETENTION_QUEUE) and "delete" not in settings[CLEANUP_POLICY]:
+            current().notice(
+                f"Warning: {RETENTION_QUEUE} deletes no finished jobs of topic {printable(topic)} while its "
+                f"{CLEANUP_POLICY} lacks delete. Remove {RETENTION_QUEUE}, or set {CLEANUP_POLICY}=compact,delete, "
+                "after which retention.ms and retention.bytes also delete old records."
+            )
 
 
 def opening_changes(*, is_protected: bool) -> list[AlteredConfig]:

@@ -1,6 +1,6 @@
 """Reads the defaults of the nodes' files, and says how a command would change the values in force (S32)."""
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from broker.configuration.config_keys import KEYS
 from broker.configuration.units import without_unit
@@ -75,20 +75,6 @@ def with_defaults_in_force(client: HttpClient, copied: Sequence[str], given: Seq
     lines += [f"{FILE_DEFAULTS[name].key}={value}" for name, value in changed.items()]
     replaced = {name_of(line.partition("=")[0]) for line in given}
     return [*(line for line in lines if name_of(line.partition("=")[0]) not in replaced), *given]
-
-
-def removal_changes(client: HttpClient, node_ids: Collection[int]) -> Iterator[str]:
-    """Yield a sentence for each default that only the files of these nodes keep as cautious as it is."""
-    files = stated_files(client)
-    staying = [file for node_id, file in files.items() if node_id not in node_ids]
-    if not staying:
-        return
-    for name in _cautious_names(client):
-        if (before := most_cautious(name, files.values())) != (after := most_cautious(name, staying)):
-            yield (
-                f"Without {nodes_text(sorted(node_ids), verb=False)}, {assignment(name, after)} replaces "
-                f"{assignment(name, before)} at once, wherever a topic or group has no value of its own."
-            )
 
 
 def upgrade_changes(client: HttpClient) -> Iterator[str]:

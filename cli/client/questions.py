@@ -1,62 +1,146 @@
-"""The question before a command destroys something: it says how much is lost, and on which cluster."""
+"""The one rule for asking before a change. The node says what the change destroys, and commands only show that.
 
-import sys
-import threading
-from collections.abc import Callable, Iterable
-from typing import Final, TypeVar
+- With -y, a command acts at once.
+- An operator at a terminal is asked whenever there is a consequence.
+- A script needs -y for a consequence that the node marks, and otherwise gets a warning. A shim always gets the warning.
+"""
+
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from http import HTTPStatus
+from typing import Any, Final, TypeVar, cast
 
 import click
 
-from cli.client.http_client import HttpClient
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
+from cli.terminal.rendering import count
+from kraft_log.api_types import Consequence, ProposedChange
+from kraft_log.core.protocol.calls import Call
+from kraft_log.core.requests.session import CALLS
 
-COUNTING_S_MAX: Final = 2.0
+PREVIEW_BYTES_MAX: Final = 400_000
+"""How large the changes of one preview may be. That keeps it below the node's limits on changes and on JSON values."""
+SHOWN_MAX: Final = 50
 
 T = TypeVar("T")
-
-FindLosses = Callable[[], Iterable[str]]
-"""Asks the cluster what a change would destroy, and returns or yields a whole sentence for each loss.
-
-It runs in another thread, so it must not print or use `current()`.
-"""
+Changes = Sequence[Call[Any]]
+"""The requests that a command is about to send."""
 
 
-def ask_or_warn(client: HttpClient | str, action: str, find_losses: FindLosses) -> None:
-    """Tell the operator what `action`, such as "Delete queue mails", would destroy. Raise Failure if they decline.
+def confirm_changes(client: HttpClient, action: str, changes: Changes, *, details: Sequence[str] = ()) -> None:
+    """Apply the rule to `action`, such as "Delete queue mails". Raise Failure if the command must not continue.
 
-    This is for commands that scripts run without -y. So it asks only if stdin, stdout and stderr are all terminals, and
-    otherwise warns on stderr. If nothing is lost, it prints nothing. With -y, it does not call `find_losses`. For a
-    cluster that does not run, pass the words that name it in place of `client`.
+    `details` are the command's own sentences, such as advice about its options. They follow the consequences.
     """
     invocation = current()
-    asks = invocation.may_ask and sys.stdout.isatty()
-    if invocation.assume_yes or (invocation.quiet and not asks):
+    if invocation.assume_yes or not (found := read_consequences(client, changes)):
         return
-    cluster = client if isinstance(client, str) else name_cluster(client)
-    if not (losses := count_losses(find_losses)):
-        return
-    if asks:
-        invocation.confirm("\n".join([*losses, f"{printable(action)} on {cluster}?"]))
+    if invocation.may_ask:
+        _ask(client, changes, found, [*details, f"{action} on {name_cluster(client)}?"])
+    elif any(consequence["needs_confirmation"] for consequence in found) and not invocation.only_warns:
+        raise Failure(f"{_text(found, details, ' ')} Nothing was changed: confirm with -y")
     else:
-        invocation.notice(f"Warning for {cluster}: {' '.join(losses)}")
+        invocation.notice(f"Warning for {printable(str(client.server))}: {_text(found, details, ' ')}")
 
 
-def warn_of_losses(find_losses: FindLosses) -> None:
-    """Print the losses on stderr, for a command that asks no question. With -y or -q, do not call `find_losses`."""
+def confirm_loss(client: HttpClient, question: str, changes: Changes = (), *, details: Sequence[str] = ()) -> None:
+    """As `confirm_changes`, for a command that always needs an answer or -y."""
     invocation = current()
-    if invocation.assume_yes or invocation.quiet:
+    if invocation.assume_yes:
         return
-    if losses := count_losses(find_losses):
-        invocation.notice(f"Warning: {' '.join(losses)}")
+    found = read_consequences(client, changes)
+    if invocation.may_ask:
+        _ask(client, changes, found, [*details, question], heading=f"On {name_cluster(client)}:\n")
+    else:
+        invocation.confirm(_text(found, [*details, question], " "))
 
 
-def confirm_loss(client: HttpClient, question: str, find_losses: FindLosses = tuple) -> None:
-    """Ask a question that needs an answer or -y, after the cluster's name and the losses. Raise Failure for a no."""
+def ask_or_warn(place: str, action: str, sentences: Sequence[str]) -> None:
+    """Apply the rule to what no node can judge, such as the start of a cluster. `place` names the cluster."""
     invocation = current()
-    facts = [f"On {name_cluster(client)}:", *count_losses(find_losses)] if invocation.may_ask else []
-    invocation.confirm("\n".join([*facts, question]))
+    if invocation.may_ask and sentences:
+        invocation.confirm(_text([], [*sentences, f"{action} on {place}?"], "\n"))
+    elif sentences and not invocation.assume_yes:
+        invocation.notice(f"Warning for {place}: {_text([], sentences, ' ')}")
+
+
+def _ask(
+    client: HttpClient, changes: Changes, shown: Sequence[Consequence], ending: Sequence[str], *, heading: str = ""
+) -> None:
+    """Ask, and ask again if there are other consequences by the time of the answer."""
+    while True:
+        current().confirm(heading + _text(shown, ending, "\n"))
+        present = read_consequences(client, changes)
+        if not present or list(map(_gist, present)) == list(map(_gist, shown)):
+            return
+        click.echo("That has changed meanwhile, so nothing was done yet.", err=True)
+        shown = present
+
+
+def _gist(consequence: Consequence) -> object:
+    """Return what stays the same while clients write and work, since the counts of a busy topic never stand still."""
+    counts = consequence["counts"]
+    if not counts:
+        return consequence["sentence"]
+    return consequence["kind"], consequence["needs_confirmation"], counts.keys(), counts.get("dead_letters")
+
+
+def _text(found: Sequence[Consequence], ending: Sequence[str], separator: str) -> str:
+    sentences = [consequence["sentence"] for consequence in found]
+    if len(found) > SHOWN_MAX:
+        worst_first = sorted(found, key=lambda consequence: not consequence["needs_confirmation"])
+        sentences = [consequence["sentence"] for consequence in worst_first[:SHOWN_MAX]]
+        sentences.append(f"There are {count(len(found) - SHOWN_MAX, 'more consequence')}.")
+    return separator.join(map(printable, [*sentences, *ending]))
+
+
+def read_consequences(client: HttpClient, changes: Changes) -> list[Consequence]:
+    """Return what the node says about these changes. Raises Failure, as the changes themselves would."""
+    found: list[Consequence] = []
+    first_index = 0
+    for some in _in_parts(changes):
+        for consequence in _preview(client, some):
+            consequence["change_indexes"] = [first_index + index for index in consequence["change_indexes"]]
+            found.append(consequence)
+        first_index += len(some)
+    return found
+
+
+def _preview(client: HttpClient, changes: list[ProposedChange]) -> list[Consequence]:
+    try:
+        return client.ask(CALLS.preview_changes({"changes": changes})._replace(is_write=False))["consequences"]
+    except RequestFailure as failure:
+        if failure.status != HTTPStatus.NOT_FOUND:
+            raise
+    # `kraft cluster upgrade` must also work with a node that lacks the route.
+    unknown: Consequence = {
+        "kind": "loss_now",
+        "sentence": "The node can't say what this destroys, because it runs an older release.",
+        "counts": {},
+        "is_destructive": True,
+        "needs_confirmation": False,
+        "change_indexes": list(range(len(changes))),
+    }
+    return [unknown]
+
+
+def _in_parts(changes: Iterable[Call[Any]]) -> Iterator[list[ProposedChange]]:
+    part: list[ProposedChange] = []
+    size_bytes = 0
+    for call in changes:
+        change = {"method": call.method, "path": call.target, "body": json.loads(call.body or b"{}")}
+        change_bytes = len(json.dumps(change))
+        if part and size_bytes + change_bytes > PREVIEW_BYTES_MAX:
+            yield part
+            part = []
+            size_bytes = 0
+        part.append(cast("ProposedChange", change))
+        size_bytes += change_bytes
+    if part:
+        yield part
 
 
 def confirm_unchanged(read: Callable[[], T], ask: Callable[[T], None]) -> T:
@@ -74,32 +158,7 @@ def confirm_unchanged(read: Callable[[], T], ask: Callable[[T], None]) -> T:
 
 
 def name_cluster(client: HttpClient) -> str:
-    """Return the words that name the client's cluster in a question, and keep the client with that cluster.
-
-    Call it before `count_losses`, because the first request of a command may ask for a password.
-    """
+    """Return the words that name the client's cluster in a question, and keep the client with that cluster."""
     cluster_id = client.api.list_clusters()["data"][0]["cluster_id"]
     client.cluster.follows = False
     return printable(f"cluster {cluster_id} at {client.server}")
-
-
-def count_losses(find_losses: FindLosses, *, timeout_s: float | None = None) -> list[str]:
-    """Return the sentences that `find_losses` yields in time, and one more if it has failed or is still counting."""
-    timeout_s = timeout_s or COUNTING_S_MAX
-    found: list[str] = []
-    problem: str | None = f"counting took more than {timeout_s:g} s"
-
-    def collect() -> None:
-        nonlocal problem
-        try:
-            for loss in find_losses():
-                found.append(loss)  # noqa: PERF402 - the caller may read the list before it is complete
-            problem = None
-        except Failure as failure:
-            problem = failure.problem
-
-    counting = threading.Thread(target=collect, name="kraft-counting", daemon=True)
-    counting.start()
-    counting.join(timeout_s)
-    unknown = [] if problem is None else [f"Could not count what would be lost: {problem.removesuffix('.')}."]
-    return [printable(sentence) for sentence in (*found, *unknown)]

@@ -8,12 +8,14 @@ from typing import TYPE_CHECKING, Final, Literal, cast
 from cli.client.cluster_partitions import list_brokers
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
+from kraft_log.core.requests.session import CALLS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
     from cli.client.http_client import HttpClient
-    from kraft_log.api_types import QuorumData
+    from kraft_log.api_types import KeepingData, QuorumData
+    from kraft_log.core.protocol.calls import Call
 
 POLL_S: Final = 0.1
 VOTERS_TIMEOUT_S: Final = 30.0
@@ -24,9 +26,13 @@ def voter_ids(quorum: QuorumData) -> list[int]:
     return [voter["node_id"] for voter in quorum["voters"]]
 
 
+def keeping_voters(wanted: int) -> Call[KeepingData]:
+    return CALLS.update_keeping({"wanted_voters": cast("Literal[0, 1, 3, 5]", wanted)})  # the node checks the number
+
+
 def keep_voters(client: HttpClient, wanted: int) -> None:
     """Have the cluster maintain `wanted` voters by itself. With 0, the voters change only when an operator asks."""
-    client.api.update_keeping({"wanted_voters": cast("Literal[0, 1, 3, 5]", wanted)})  # the node checks the number
+    client.ask(keeping_voters(wanted))
 
 
 def wait_for_voters(client: HttpClient, wanted: int, *, timeout_s: float = VOTERS_TIMEOUT_S) -> list[int]:

@@ -12,8 +12,12 @@ from click.core import ParameterSource
 from cli.access.acl import notice_control
 from cli.access.acl_words import OPERATIONS, principal_of, stored_principals
 from cli.client.http_client import HttpClient
+from cli.client.questions import (
+    confirm_changes,
+)
 from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of, shim
 from cli.terminal.invocation import Invocation
+from kraft_log.core.requests.session import CALLS
 
 if TYPE_CHECKING:
     from kraft_log.api_types import NewAcl
@@ -280,10 +284,12 @@ def _add(client: HttpClient, wanted: Wanted) -> None:
                 click.echo(f"Acl (pattern={pattern}, entry={entry}) already exists.")
         if new := [entry for entry in entries if entry not in existing]:
             click.echo(f"Adding ACLs for resource `{pattern}`: \n {_lines(new)}\n")
-            client.api.batch_create_acls(
+            creation = CALLS.batch_create_acls(
                 {"data": [cast("NewAcl", pattern._asdict() | entry._asdict()) for entry in new]},
                 literal=(is_typed and pattern.pattern_type == "LITERAL") or None,
             )
+            confirm_changes(client, "Add these ACLs", [creation])
+            client.ask(creation)
     notice_control(Invocation(), client)
 
 
@@ -300,8 +306,11 @@ def _remove(client: HttpClient, wanted: Wanted, *, force: bool) -> None:
             click.echo(f"Are you sure you want to {question} `{pattern}`? (y/n)")
             if sys.stdin.readline().strip().lower() != "y":
                 continue
-        for fields in [entry._asdict() for entry in entries] or [{"operation": "ANY", "permission": "ANY"}]:
-            client.api.delete_acls(**pattern._asdict(), **fields)
+        filters = [entry._asdict() for entry in entries] or [{"operation": "ANY", "permission": "ANY"}]
+        deletions = [CALLS.delete_acls(**pattern._asdict(), **fields) for fields in filters]
+        confirm_changes(client, "Remove these ACLs", deletions)
+        for deletion in deletions:
+            client.ask(deletion)
 
 
 def _list(client: HttpClient, patterns: Sequence[Pattern], principals: Sequence[str]) -> None:

@@ -7,13 +7,16 @@ from typing import TYPE_CHECKING, Final, Literal, cast
 import click
 
 from cli.client.concurrent_requests import ask_each
-from cli.client.configs import alter_configs, list_configs
+from cli.client.configs import alter_configs, alteration, list_configs
 from cli.client.http_client import HttpClient
-from cli.client.setting_losses import confirm_topic_changes
+from cli.client.questions import (
+    confirm_changes,
+)
 from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of, force_option, shim
 from cli.kafka_tools.scram_option import MECHANISMS, parse_scram
-from cli.terminal.invocation import Invocation
+from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
+from kraft_log.core.requests.session import CALLS
 from metadata.access.credentials import ScramMechanism
 
 if TYPE_CHECKING:
@@ -64,7 +67,7 @@ def kafka_configs(
     ENTITY is --entity-type topics|groups|users|clients|ips with --entity-name NAME or --entity-default; or --topic,
     --group, --user, --client or --ip with a name; or --user-defaults, --client-defaults or --ip-defaults.
     """
-    click.get_current_context().obj = Invocation(assume_yes=force)
+    current().assume_yes = force
     entities = _entities(naming)
     changes = _changes(added, deleted)
     if action is None or bool(changes) != (action == "alter"):
@@ -151,8 +154,7 @@ def _alter_own(client: HttpClient, kind: Kind, name: str, changes: Mapping[str, 
         else {"name": key, "operation": "SET", "value": value.removeprefix("[").removesuffix("]")}
         for key, value in changes.items()
     ]
-    if kind == "topic":
-        confirm_topic_changes(client, name, data)
+    confirm_changes(client, f"Change {kind} {name}", [alteration(kind, name, data)])
     alter_configs(client, kind, name, data)
 
 
@@ -178,7 +180,9 @@ def _alter_clients(client: HttpClient, entities: Entities, changes: Mapping[str,
     if changes.keys().isdisjoint(MECHANISMS):
         entity = {QUOTA_FIELDS[kind]: name for kind, name in entities.items()}
         limits = {key: None if value is None else _number(key, value) for key, value in changes.items()}
-        client.api.update_quotas({"data": [{"entity": cast("QuotaEntityData", entity), "limits": limits}]})
+        change = CALLS.update_quotas({"data": [{"entity": cast("QuotaEntityData", entity), "limits": limits}]})
+        confirm_changes(client, "Change the quota", [change])
+        client.ask(change)
     elif len(entities) == 1 and (user := entities.get("users")) and changes.keys() <= set(MECHANISMS):
         _alter_credentials(client, user, changes)
     else:
@@ -209,6 +213,11 @@ def _alter_credentials(client: HttpClient, user: str, changes: Mapping[str, str 
     documents: list[NewPassword] = [
         {"password": credential.parts["password"], "iterations": credential.iterations} for credential in added
     ]
+    replacements = [
+        CALLS.update_user_password(user, {"password": "", "mechanism": new.mechanism.value}) for new in added
+    ]
+    deletions = {key: CALLS.delete_user(user, mechanism=ScramMechanism(key).value) for key in deleted}
+    confirm_changes(client, f"Change the credentials of {user}", [*replacements, *deletions.values()])
     if had and len(documents) == len(ScramMechanism) and documents[0] == documents[1]:
         # One request sets both, because a second one would fail if this is the password that the command uses.
         client.api.update_user_password(user, documents[0])
@@ -217,7 +226,7 @@ def _alter_credentials(client: HttpClient, user: str, changes: Mapping[str, str 
             client.api.update_user_password(user, {**document, "mechanism": credential.mechanism.value})
     for mechanism in deleted:
         if mechanism not in had or mechanism in _mechanisms_of(client, user):
-            client.api.delete_user(user, mechanism=cast("Literal['SCRAM-SHA-256', 'SCRAM-SHA-512']", mechanism))
+            client.ask(deletions[mechanism])
 
 
 def _mechanisms_of(client: HttpClient, user: str) -> list[str]:

@@ -59,7 +59,7 @@ def bootstrap_options(function: Callable[..., Any]) -> Callable[..., Any]:
     return by_broker(by_config(by_zookeeper(function)))
 
 
-force_option = click.option("--force", is_flag=True, help="Do not ask at a terminal before a change deletes data.")
+force_option = click.option("--force", is_flag=True, help="Do not warn of what a change destroys.")
 
 
 def remember_config(context: click.Context, parameter: click.Parameter, value: str | None) -> None:

@@ -15,7 +15,7 @@ from typing import Final
 import click
 
 from cli.terminal.failure import ExitCode, Failure, NoRecordFailure
-from cli.terminal.invocation import CONTEXT_SETTINGS, current
+from cli.terminal.invocation import CONTEXT_SETTINGS, Invocation, current
 from cli.terminal.strict_parsing import StrictCommand
 
 SHIMS: Final = {
@@ -78,11 +78,11 @@ def run_shim(root: click.Command, name: str, arguments: list[str]) -> None:
     """
     module, _, attribute = SHIMS[name].partition(":")
     shim: click.Command = getattr(importlib.import_module(module), attribute)  # noqa: TID251 - see scripts/named_imports.py
-    with shim.make_context(name, arguments) as context:
+    with shim.make_context(name, arguments, obj=Invocation(only_warns=True)) as context:
         translated: list[str] | None = shim.invoke(context)
     if translated is None:
         return
-    with root.make_context("kraft", translated) as context:
+    with root.make_context("kraft", translated, obj=Invocation(only_warns=True)) as context:
         try:
             root.invoke(context)
         except NoRecordFailure as ended:  # Kafka's console consumer exits with 0 after --timeout-ms

@@ -5,8 +5,12 @@ from typing import Final, Literal
 import click
 
 from cli.client.http_client import HttpClient
+from cli.client.questions import (
+    confirm_changes,
+)
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import print_document
+from kraft_log.core.requests.session import CALLS
 
 MEANINGS: Final = {
     "off": "Automatic repair is off: the cluster reassigns no replicas.",
@@ -32,8 +36,13 @@ def keep(mode: Literal["off", "repair", "balance"] | None) -> None:
     kraft status shows which replicas are moving or waiting to move.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
-    api = HttpClient.of(invocation).api
-    found = api.get_keeping() if mode is None else api.update_keeping({"replica_moves": mode})
+    client = HttpClient.of(invocation)
+    if mode is None:
+        found = client.api.get_keeping()
+    else:
+        change = CALLS.update_keeping({"replica_moves": mode})
+        confirm_changes(client, f"Set the automatic reassignments to {mode}", [change])
+        found = client.ask(change)
     seconds = found["lost_after_ms"] // 1000
     text = MEANINGS[found["replica_moves"]].format(lost=f"{seconds} s" if seconds < 120 else f"{seconds // 60} min")
     print_document(

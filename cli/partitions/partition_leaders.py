@@ -3,7 +3,7 @@
 Only an in-sync replica can become leader, unless the operator accepts that it may lack records.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 import click
@@ -23,17 +23,19 @@ from cli.client.cluster_partitions import (
 from cli.client.completion import complete_partitions
 from cli.client.hidden_replicas import note_hidden_replicas
 from cli.client.http_client import HttpClient
-from cli.client.questions import confirm_loss, confirm_unchanged
+from cli.client.questions import (
+    confirm_loss,
+)
 from cli.partitions.partition_move import start_moves
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_rows
 from kraft_log.api_types import ElectedLeader, Election, NamedPartition, PartitionData, PartitionFailure
+from kraft_log.core.requests.session import CALLS
 from metadata.reassignment_plan import Move
 
 PARTITIONS_A_REQUEST: Final = 1_000
 NAMED_MAX: Final = 5
-LOSSES_SHOWN_MAX: Final = 20
 
 
 class _Elected(ElectedLeader):
@@ -95,9 +97,8 @@ def transfer_leader(
         if not rows:
             _report([], rows, f"Every partition{' of ' + ', '.join(names) if names else ''} has a leader.")
             return
-        if not invocation.assume_yes:
-            confirm_unchanged(lambda: list(_losses(client, request, rows)), lambda losses: _ask(client, rows, losses))
         request["accept_data_loss"] = True
+        confirm_loss(client, _question(rows), list(map(CALLS.elect_leaders, _requests_of(request, rows))))
     else:
         has_topics = preferred and names
         selections = _selections(client, names, prefers_topics=True) if has_topics else list(map(_as_partition, names))
@@ -208,23 +209,6 @@ def _unclean_partitions(client: HttpClient, names: Sequence[str]) -> list[Partit
     return [row for row in partitions_of(client, selections) if row["leader_id"] is None or key_of(row) in named]
 
 
-def _ask(client: HttpClient, rows: Sequence[PartitionData], losses: Sequence[str]) -> None:
-    for line in losses:
-        current().notice(line)
-    confirm_loss(client, _question(rows))
-
-
-def _losses(client: HttpClient, request: Election, rows: Sequence[PartitionData]) -> Iterator[str]:
-    """Yield which leader an unclean election would give to the first partitions, and what that would give up."""
-    planned, failures = _elect(client, request | {"dry_run": True}, rows[:LOSSES_SHOWN_MAX])
-    for row in planned:
-        yield f"{name_of(row)}: broker {row['leader_id']} would lead. {row['loss']}"
-    for refused in failures:
-        yield f"{name_of(refused)}: {refused['message']}"
-    if len(rows) > LOSSES_SHOWN_MAX:
-        yield f"... and {count(len(rows) - LOSSES_SHOWN_MAX, 'more partition')}."
-
-
 def _question(rows: Sequence[PartitionData]) -> str:
     """Return the question before an unclean election."""
     named = ", ".join(map(name_of, rows[:NAMED_MAX])) + (", ..." if len(rows) > NAMED_MAX else "")
@@ -243,23 +227,24 @@ def _complete_replicas(row: PartitionData) -> list[int]:
     return [*row["in_sync_replica_ids"], *row["eligible_leader_replica_ids"]]
 
 
-def _elect(
-    client: HttpClient, request: Election, rows: Sequence[PartitionData]
-) -> tuple[list[_Elected], list[PartitionFailure]]:
-    """Request the election for these partitions, or for all if `rows` is empty. Return the successes and failures."""
+def _requests_of(request: Election, rows: Sequence[PartitionData]) -> list[Election]:
     names: list[NamedPartition] = [
         {"topic_name": row["topic_name"], "partition_id": row["partition_id"]} for row in rows
     ]
     starts = range(0, len(names), PARTITIONS_A_REQUEST)
-    requests: list[Election] = [
-        request | {"partitions": names[start : start + PARTITIONS_A_REQUEST]} for start in starts
-    ] or [request]
+    return [request | {"partitions": names[start : start + PARTITIONS_A_REQUEST]} for start in starts] or [request]
+
+
+def _elect(
+    client: HttpClient, request: Election, rows: Sequence[PartitionData]
+) -> tuple[list[_Elected], list[PartitionFailure]]:
+    """Request the election for these partitions, or for all if `rows` is empty. Return the successes and failures."""
     # A transfer without a named leader must not be retried, because each retry would choose yet another leader.
     may_repeat = "leader_id" in request or request["election"] != "DESIGNATED"
     before = {key_of(row): row["leader_id"] for row in rows}
     done: list[_Elected] = []
     failures: list[PartitionFailure] = []
-    for some in requests:
+    for some in _requests_of(request, rows):
         answer = client.api.using(repeatable=may_repeat).elect_leaders(some)
         done += [{**found, "leader_id_before": before.get(key_of(found))} for found in answer["successes"]]
         failures += answer["failures"]

@@ -5,7 +5,7 @@ refused before any move starts.
 """
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -32,6 +32,9 @@ from cli.client.cluster_partitions import (
 from cli.client.completion import complete_topics
 from cli.client.hidden_replicas import note_hidden_replicas
 from cli.client.http_client import HttpClient
+from cli.client.questions import (
+    confirm_changes,
+)
 from cli.partitions.disk_space import crowded_brokers
 from cli.partitions.reassignment_watch import MoveRow, ReassignmentWatch
 from cli.records.inputs.line_source import stdin_descriptor
@@ -42,6 +45,7 @@ from cli.terminal.rendering import Column, Columns, count, print_rows, size
 from kraft_log.api_types import NamedPartition, PartitionData, PartitionFailure, Reassignment, Reassignments
 from kraft_log.core.access.saved_text import decode_text
 from kraft_log.core.protocol.error_codes import PARTITION_NOT_FOUND, TOPIC_NOT_FOUND
+from kraft_log.core.requests.session import CALLS
 from metadata.broker_settings import DISK_PERCENT_MAX
 from metadata.locations import location_of
 from metadata.reassignment_plan import Move, Placement, PlanError, move_away, spread_over
@@ -259,6 +263,8 @@ def run_moves(
 
     The outcomes are also printed, except with `--format json`, where the caller prints them as one array.
     """
+    reassignments = [CALLS.update_reassignments(request) for request in _requests_of(moves)]
+    confirm_changes(client, f"Move {count(len(moves), 'partition')}", reassignments)
     if throttle == NO_THROTTLE:
         client.api.update_replication_throttle({"bytes_per_s": None})
     if not moves:
@@ -286,19 +292,22 @@ def check_moves(client: HttpClient, moves: Sequence[Move]) -> None:
         raise Failure(failures_text(failures, "could not be moved"))
 
 
+def _requests_of(moves: Sequence[Move]) -> Iterator[Reassignments]:
+    for start in range(0, len(moves), AT_ONCE):
+        yield {
+            "reassignments": [
+                {"topic_name": move.topic, "partition_id": move.partition, "replicas": list(move.replicas)}
+                for move in moves[start : start + AT_ONCE]
+            ]
+        }
+
+
 def start_moves(
     client: HttpClient, moves: Sequence[Move], limit: int | None, *, validate_only: bool = False
 ) -> list[PartitionFailure]:
     """Start the moves; returns those that were refused."""
     failures: list[PartitionFailure] = []
-    for start in range(0, len(moves), AT_ONCE):
-        batch = moves[start : start + AT_ONCE]
-        request: Reassignments = {
-            "reassignments": [
-                {"topic_name": move.topic, "partition_id": move.partition, "replicas": list(move.replicas)}
-                for move in batch
-            ]
-        }
+    for request in _requests_of(moves):
         if validate_only:
             request["validate_only"] = True
         if limit is not None:

@@ -17,11 +17,15 @@ from cli.client.completion import complete_partitions
 from cli.client.concurrent_requests import ask_each
 from cli.client.hidden_replicas import note_hidden_replicas
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.questions import confirm_loss
+from cli.client.questions import (
+    confirm_loss,
+)
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_document, print_rows
 from kraft_log.api_types import LossAcceptance, LostBatches, PartitionRepair, PartitionRepairData
+from kraft_log.core.protocol.calls import Call
+from kraft_log.core.requests.session import CALLS
 
 FAILURES_SHOWN_MAX: Final = 5
 
@@ -44,15 +48,20 @@ class _Repair:
     def loss(self) -> LostBatches | None:
         return None if self.found is None or self.failure else self.found["loss"]
 
-    def request(self, client: HttpClient) -> None:
-        """Have the partition repaired. If the last response has named a loss, accept that loss first."""
+    def next_call(self) -> Call[PartitionRepairData]:
+        """Return the request for a repair. If the last response has named a loss, it accepts that loss first."""
         loss = self.loss
         body: PartitionRepair = {
             "accept_loss": None if loss is None else _acceptance(loss),
             "lost_node_ids": list(self.lost_ids),
         }
+        return CALLS.repair_replicas(*self.key, body)
+
+    def request(self, client: HttpClient) -> None:
+        loss = self.loss
+        call = self.next_call()
         try:
-            while (found := client.api.repair_replicas(*self.key, body))["state"] == "running":
+            while (found := client.ask(call))["state"] == "running":
                 pass  # each request waits for some time, or takes a step
         except RequestFailure as failure:
             self.failure = failure
@@ -99,7 +108,8 @@ def repair(*, names: tuple[str, ...], accept_loss: bool, lost_text: str | None) 
     _request_all(client, repairs)
     while accept_loss and (losing := [partition for partition in repairs if partition.loss is not None]):
         click.echo("\n".join(line for partition in losing for line in _loss_lines(partition)), err=True)
-        confirm_loss(client, _question([partition.loss for partition in losing if partition.loss is not None]))
+        question = _question([partition.loss for partition in losing if partition.loss is not None])
+        confirm_loss(client, question, [partition.next_call() for partition in losing])
         _request_all(client, losing)
         for partition in losing:
             if partition.failure is None and not invocation.is_machine_readable:

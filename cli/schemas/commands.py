@@ -13,8 +13,12 @@ import click
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.login import Login, ServerAccess
 from cli.client.other_registry import registry_client
-from cli.client.questions import confirm_loss, confirm_unchanged
-from cli.schemas.registrations import Drafts, refuse, register_schema, set_level
+from cli.client.questions import (
+    confirm_changes,
+    confirm_loss,
+    confirm_unchanged,
+)
+from cli.schemas.registrations import Drafts, level_change, refuse, register_schema, set_level
 from cli.schemas.registry_copies import RegistryReader, import_copy
 from cli.schemas.registry_import import importable_copy, left_out_lines, setting_lines
 from cli.schemas.schema_files import Body, Resolve, body_of, parse_reference, read_text
@@ -25,6 +29,8 @@ from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, print_document, print_rows, terminal_columns
 from kraft_log.api_types import RegisteredSchema, SchemaString
+from kraft_log.core.protocol.calls import Call
+from kraft_log.core.requests.session import CALLS
 from schemas.copies import RegistryCopy
 from schemas.errors import Code
 from schemas.model import LATEST, Level
@@ -268,7 +274,9 @@ def compatibility(*, subject: str | None, level: str | None) -> None:
     """  # noqa: D301 - click's mark for "keep these lines"
     client = HttpClient.of(current())
     if level is not None:
-        set_level(client, subject, None if level == DEFAULT_LEVEL else level)
+        wanted = None if level == DEFAULT_LEVEL else level
+        confirm_changes(client, f"Set the compatibility level to {level}", [level_change(subject, wanted)])
+        set_level(client, subject, wanted)
     api = client.api
     config = api.get_global_config() if subject is None else api.get_subject_config(subject, default_to_global=True)
     found = config["compatibilityLevel"]
@@ -293,16 +301,21 @@ def delete(*, subject: str, version: str | None, permanent: bool) -> None:
     else:
         number = _find(client, subject, version)["version"]
         name = f"version {number} of {printable(subject)}"
-    question = f"Delete {name} permanently? Its records cannot be read then." if permanent else f"Delete {name}?"
+    question = f"Delete {name} permanently?" if permanent else f"Delete {name}?"
+
+    def deletion(*, permanent: bool | None) -> Call[Any]:
+        if number is None:
+            return CALLS.delete_subject(subject, permanent=permanent)
+        return CALLS.delete_subject_version(subject, number, permanent=permanent)
+
     confirm_unchanged(
         lambda: client.api.list_subject_versions(subject, deleted=True) if number is None else None,
-        lambda _: confirm_loss(client, question),
+        lambda _: confirm_loss(client, question, [deletion(permanent=permanent or None)]),
     )
 
     def remove(*, permanent: bool | None) -> list[int]:
-        if number is None:
-            return client.api.delete_subject(subject, permanent=permanent)
-        return [client.api.delete_subject_version(subject, number, permanent=permanent)]
+        numbers = client.ask(deletion(permanent=permanent))
+        return numbers if isinstance(numbers, list) else [numbers]
 
     try:
         # The registry deletes permanently only what is already soft-deleted, so that step comes first.

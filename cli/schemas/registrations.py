@@ -1,7 +1,7 @@
 """Registers schemas and sets compatibility levels, and checks beforehand what the registry would say."""
 
 from http import HTTPStatus
-from typing import NoReturn, cast
+from typing import Any, NoReturn, cast
 
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.schemas.schema_files import Body
@@ -81,17 +81,19 @@ def refuse(client: HttpClient, subject: str, problems: list[str], level: str | N
     raise Failure(f"the schema is not compatible with {printable(subject)}, whose level is {level}:{lines}")
 
 
+def level_change(subject: str | None, level: str | None) -> Call[Any]:
+    """Return the request that sets a subject's compatibility level, or the registry's. A level of None resets it."""
+    if level is None:
+        return CALLS.delete_global_config() if subject is None else CALLS.delete_subject_config(subject)
+    update: LevelUpdate = {"compatibility": level}
+    return CALLS.update_global_config(update) if subject is None else CALLS.update_subject_config(subject, update)
+
+
 def set_level(client: HttpClient, subject: str | None, level: str | None) -> None:
-    """Set the compatibility level of a subject, or without one the registry's default. A level of None resets it."""
-    api = client.api.using(repeatable=True)
-    if level is not None:
-        update: LevelUpdate = {"compatibility": level}
-        api.update_global_config(update) if subject is None else api.update_subject_config(subject, update)
-        return
     try:
-        api.delete_global_config() if subject is None else api.delete_subject_config(subject)
+        client.ask(level_change(subject, level), repeatable=True)
     except RequestFailure as failure:
-        if failure.error_code != Code.SUBJECT_NOT_FOUND:  # it has none of its own
+        if level is not None or failure.error_code != Code.SUBJECT_NOT_FOUND:  # it has none of its own to reset
             raise
 
 

@@ -33,6 +33,8 @@ class Invocation:
     timeout_s: float | None = None
     quiet: bool = False
     assume_yes: bool = False
+    only_warns: bool = False
+    """Whether a shim runs the command. As with Kafka's tools, a change is then made without a question."""
     user: str | None = None
     password_file: str | None = None
     command_config: str | None = None
@@ -55,7 +57,7 @@ class Invocation:
     @property
     def may_ask(self) -> bool:
         """Whether to ask for confirmations: stdin and stderr are terminals, and -y was not given."""
-        return not self.assume_yes and self.may_prompt
+        return not (self.assume_yes or self.only_warns) and self.may_prompt
 
     @property
     def may_prompt(self) -> bool:

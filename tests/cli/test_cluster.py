@@ -4,6 +4,8 @@ import json
 
 import pytest
 
+from tests.cli.harness.fake_cluster import consequence
+
 
 @pytest.fixture
 def version(cluster):
@@ -12,11 +14,12 @@ def version(cluster):
     return found
 
 
-def test_an_upgrade_ends_with_one_command(kraft, version):
+def test_an_upgrade_ends_with_one_command(kraft, cluster, version):
     assert "metadata version 1 of 2. To complete the upgrade: kraft cluster upgrade" in kraft("cluster", "version").out
+    cluster.previews = [[consequence("No way back.")]]
     ended = kraft("cluster", "upgrade")
     assert ended.code == 1
-    assert "the previous release afterwards. There is no terminal to ask" in ended.err
+    assert "No way back. Raise the metadata version from 1 to 2? There is no terminal to ask" in ended.err
     assert version["version"] == 1
     ended = kraft("cluster", "upgrade", "-y")
     assert (ended.code, ended.out) == (0, "The cluster has the latest metadata version, 2.\n")

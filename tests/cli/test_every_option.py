@@ -121,7 +121,7 @@ VALUES = {
     "--throttle": "1MB/s",
     "--timezone": "UTC",
 }
-READING_POSTS = re.compile(r"-preview$|:check|/compatibility/")
+READING_POSTS = re.compile(r"changes:preview|-preview$|:check|/compatibility/")
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

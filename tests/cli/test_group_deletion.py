@@ -89,7 +89,6 @@ async def test_a_queue_is_deleted_only_on_request_and_without_dead_letters(api, 
     code, said = await delete(*words, "--queues")
     assert (code, await existing(api, ("c-", failed.name))) == (0, [failed.name])
     assert "it has 1 waiting dead letter" in said
-    assert "can run again" in said
 
 
 async def test_a_queue_whose_leader_gives_no_counts_stays(api, delete, monkeypatch):

@@ -201,11 +201,7 @@ async def post_adoption(request: web.Request, body: Adoption) -> AdoptionData:
     "takeOverKraftStore",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
-    consequences=always(
-        loss_later(
-            "This cluster will write and delete in the remote storage, which its former owner must never use again."
-        )
-    ),
+    consequences=always(loss_later("If the former owner still runs elsewhere, it loses its remote storage.")),
     example=_NEWEST,
     errors={409: f"{_CONFLICT}; or a tiered topic is not restored yet"},
 )

@@ -199,7 +199,7 @@ async def _deletion_consequences(proposed: ProposedRequest) -> AsyncIterator[Con
     if name not in access.users:
         return
     if query.mechanism is not None:
-        yield clients_stop(f"Clients can no longer log in as {name} with {query.mechanism.value}.")
+        yield clients_stop(f"Clients can no longer log in as {name} with {query.mechanism}.")
         return
     yield clients_stop(f"Clients can no longer log in as {name}.")
     acls = (acl for kind in ResourceType for acl in access.acls.about(kind, f"User:{name}"))

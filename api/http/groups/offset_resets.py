@@ -157,7 +157,7 @@ async def reset_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequ
     if wanted.dry_run:
         return
     rows = wanted.offsets or []
-    if not rows or any(row.skipped_count is None or row.replayed_count is None for row in rows):
+    if wanted.offsets is None or any(row.skipped_count is None or row.replayed_count is None for row in rows):
         yield loss_now("The reset may skip records, or have them read again. A dry run counts them.", records=None)
     is_queue = any(row.dead_count is not None for row in rows)
     if skipped_count := sum(row.skipped_count or 0 for row in rows):

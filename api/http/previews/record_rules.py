@@ -140,7 +140,7 @@ def finished_job_losses(
     records_count, silent_count = _records_before(topic, bounds, starts)
     if records_count or silent_count:
         records = "An unknown number of records" if silent_count else f"About {counted(records_count, 'record')}"
-        sentence = f"{records} of topic {topic.name} will go, even if a mirror or a backup has not copied them."
+        sentence = f"{records} will go, even if a mirror or a backup has not copied them."
         yield loss_now(sentence, records=None if silent_count else records_count)
     readers = [name for name, group in usage.groups.items() if topic.name in group.offsets]
     readers += [queue.group_id for queue in usage.job_queues(topic) if queue.group_id != group_id]

@@ -92,7 +92,7 @@ async def test_what_denies_is_named(kraft):
 async def test_revoke_says_what_remains(kraft):
     await kraft.says("acl", "grant", "alice", "write", "orders")
     await kraft.says("acl", "grant", "*", "write", "orders")
-    ended = await kraft("acl", "revoke", "alice", "write", "orders")
+    ended = await kraft("acl", "revoke", "alice", "write", "orders", "-y")
     assert ended.err == "alice may still write topic orders, since every user may write topic orders.\n"
 
 

@@ -103,12 +103,12 @@ def test_users_are_listed_and_deleted(kraft, users):
 
 
 def test_the_own_user_is_deleted_only_after_a_question(kraft, cluster, monkeypatch):
-    cluster.rules.append(lambda *_: (204, None))
+    cluster.rules.append(lambda method, _: (204, None) if method == "DELETE" else None)
     monkeypatch.setenv("KRAFT_PASSWORD", "wonderland")
     assert kraft("user", "delete", "bob", "alice", "--user", "alice", "-y").code == 4
     ended = kraft("user", "delete", "bob", "alice", "--user", "alice", "--force")
     assert ended.code == 1
     assert "Delete alice, the user that you are logged in as?" in ended.err
-    assert cluster.requests == []
+    assert "DELETE" not in dict(cluster.requests)
     assert kraft("user", "delete", "bob", "alice", "--user", "alice", "--force", "-y").code == 0
     assert kraft("user", "delete", "bob", "--user", "alice").code == 0

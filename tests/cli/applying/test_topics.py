@@ -34,7 +34,8 @@ async def test_unnamed_settings_are_reset_unless_they_protect_data(real):
     plan = await real.plan(text)
     assert (plan["steps"], [drift["name"] for drift in plan["drift"]]) == ([], ["copy", *"ttttt"])
     assert (await real.apply(text, "--dry-run")).code == 7
-    assert (await real.apply("[topics.t]\ndeletion.protection = 'default'")).code == 0
+    for options, code in (("", 1), ("--yes", 0)):
+        assert (await real.apply("[topics.t]\ndeletion.protection = 'default'", options)).code == code
     assert "deletion.protection" not in real.settings("t")
 
 
@@ -62,7 +63,7 @@ async def test_the_plan_counts_the_jobs_that_a_queue_would_lose_and_names_ordere
     await produce(real, "t", 3)
     await real.http("PUT", f"{C}/share-groups/mails", {"topics": ["t"], "configs": {"share.order": "key"}})
     retention, growth = (await real.plan("[topics.t]\npartitions = 2\nretention.ms = '1d'"))["steps"]
-    assert "3 unfinished jobs" in retention["warnings"][0]
+    assert "3 unfinished jobs" in retention["warnings"][1]
     assert "lose their order in queue 'mails'" in growth["warnings"][0]
 
 
@@ -108,7 +109,7 @@ async def test_a_queue_keeps_its_pause_its_declared_settings_and_its_dead_letter
         "errors.deadletterqueue.topic.name": "dlq.x",
     }
     refused = await real.apply("[groups.q]\nerrors.deadletterqueue.topic.name = ''")
-    assert (refused.code, "failed jobs are dropped" in refused.out) == (1, True)
+    assert (refused.code, "drops its failed jobs" in refused.out) == (1, True)
 
 
 async def test_a_group_setting_that_costs_jobs_or_their_order_needs_yes(real):
@@ -133,7 +134,7 @@ async def test_settings_that_the_cluster_gives_to_a_new_topic_are_no_drift(start
         assert real.settings("t") == real.settings("u") == {"min.insync.replicas": "2", "remote.storage.enable": "true"}
         assert (await real.apply(text, "--dry-run")).code == 0
         refused = await real.apply("[topics.t]\nremote.storage.enable = false\nremote.log.delete.on.disable = true")
-        assert (refused.code, "records in remote storage are deleted" in refused.out) == (1, True)
+        assert (refused.code, "records of topic t in remote storage are deleted" in refused.out) == (1, True)
 
 
 @pytest.mark.ci

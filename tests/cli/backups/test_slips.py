@@ -93,11 +93,11 @@ async def test_a_preview_asks_all_leaders_and_says_which_it_could_not_ask(tmp_pa
 
 async def test_a_script_is_warned_of_a_loss_and_continues(source, kraft):
     await aged_topic(source)
-    assert (await kraft(source, "topic", "config", "t", "-c", "retention.ms=5d")).err == ""
+    assert "No record is deleted now" in (await kraft(source, "topic", "config", "t", "-c", "retention.ms=5d")).err
     assert (await kraft(source, "topic", "config", "t", "-c", "retention.bytes=1", "-y")).err == ""
     await kraft(source, "topic", "config", "t", "-d", "retention.bytes")
     warning = (await kraft(source, "topic", "config", "t", "-c", "retention.ms=30")).err
-    assert warning.startswith(f"Warning for cluster {source.cluster.cluster_id} at ")
+    assert warning.startswith(f"Warning for {source.servers}: ")
     assert "from 5 days to 30 ms. Retention will delete about 10 records." in warning
     assert source.node.image.topic("t").configs["retention.ms"] == "30"
     assert "Warning" not in (await kraft(source, "topic", "config", "nothing", "-c", "retention.ms=30", code=3)).err
@@ -118,11 +118,12 @@ async def test_a_deletion_counts_schedules_and_jobs_and_the_log_has_the_queues_p
         "Queue payers will lose 4 unfinished jobs.",
         f"Delete topic t on cluster {source.cluster.cluster_id} at {source.servers}?",
     ]
+    monkeypatch.setattr(Invocation, "may_prompt", False)
     with capture_logs() as events:
         await kraft(source, "group", "seek", "payers", "--to", 7)
         warning = (await kraft(source, "group", "delete", "payers", "readers")).err
     assert "Queue payers has 3 unfinished jobs, and its topics still hold about 7 finished jobs." in warning
-    assert "readers" not in warning
+    assert "Group readers has offsets in 1 partition, and 9 unread records." in warning
     old = [(one["change"], one["old"]) for one in events if "old" in one]
     assert old == [("set offsets", {"t-0": 6}), ("delete group", {"t-0": 7}), ("delete group", {"t-0": 1})]
 
@@ -141,14 +142,15 @@ async def test_a_preview_of_retention_names_the_jobs_that_go_also_beyond_what_is
 async def test_a_trim_names_unfinished_jobs_in_a_script_and_in_its_question(source, kraft, monkeypatch):
     await aged_topic(source)
     await kraft(source, "group", "seek", "payers", "--queue", "--to", 6, "-t", "t")
-    assert (await kraft(source, "topic", "trim", "t", "-o", 6)).err == ""
-    warning = (await kraft(source, "topic", "trim", "t", "-o", 7)).err
-    assert warning == "Warning: Queue payers will lose 1 unfinished job.\n"
+    assert (await kraft(source, "topic", "trim", "t", "-o", 6)).err.endswith(": Topic t loses up to 6 records.\n")
+    refusal = (await kraft(source, "topic", "trim", "t", "-o", 7, code=1)).err
+    assert "Queue payers will lose 1 unfinished job. Nothing was changed: confirm with -y" in refusal
+    await kraft(source, "topic", "trim", "t", "-o", 7, "-y")
     asked = []
     monkeypatch.setattr(Invocation, "may_prompt", True)
     monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
     await kraft(source, "topic", "trim", "t", "-o", "end", code=1)
-    assert asked[0].startswith("Queue payers will lose 3 unfinished jobs.\nDelete up to 3 records from the start")
+    assert asked[0].startswith("Topic t loses up to 3 records.\nQueue payers will lose 3 unfinished jobs.\nTrim")
 
 
 async def test_the_log_has_no_old_offset_for_a_partition_that_a_queue_has_not_begun(source, kraft):
@@ -317,7 +319,6 @@ async def test_a_restore_that_begins_compaction_says_first_what_that_deletes(
     confirm = Mock(side_effect=Failure("declined"))
     monkeypatch.setattr(Invocation, "may_ask", True)
     monkeypatch.setattr(Invocation, "confirm", confirm)
-    monkeypatch.setattr("cli.client.questions.sys", Mock())  # its stdout says that it is a terminal
     await kraft(target, *compact, code=1)
     assert "Of about 11 records" in confirm.call_args.args[0]
     assert target.topic_names == before

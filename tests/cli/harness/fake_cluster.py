@@ -18,12 +18,19 @@ Answer = tuple[int, Any]
 Rule = Callable[[str, str], Answer | str | None]
 
 
+def consequence(sentence: str, *, needs_confirmation: bool = False, **counts: int) -> dict[str, Any]:
+    flags = {"is_destructive": True, "needs_confirmation": needs_confirmation}
+    return {"kind": "loss_now", "sentence": sentence, "counts": counts, "change_indexes": [0], **flags}
+
+
 class FakeCluster:
     """Serves on its own port. `rules` get (method, path) first: an answer, "drop" (close the connection) or None."""
 
     def __init__(self) -> None:
         self.topics: dict[str, list[list[dict[str, Any]]]] = {}
         self.rules: list[Rule] = []
+        self.previews: list[list[dict[str, Any]]] = []
+        """The consequences of the next previews. Later previews find none."""
         self.requests: list[tuple[str, str]] = []
         self.authorizations: list[str | None] = []
         self.leaderless: set[int] = set()
@@ -127,9 +134,8 @@ class FakeCluster:
             return (
                 self._create(document) if method == "POST" else (200, {"data": [self._topic(t) for t in self.topics]})
             )
-        if path == "/trim-preview":
-            sentences = [f"Topic {name} loses {len(self.values(name))}." for name in document.get("topics", ())]
-            return 200, {"lost_jobs_count": 0, "is_complete": True, "warning": None, "sentences": sentences}
+        if path == "/changes:preview":
+            return 200, {"consequences": self.previews.pop(0) if self.previews else [], "invalid": []}
         if path == "/producers":
             return 200, {"producer_id": 1000 + len(self.requests), "producer_epoch": 0}
         match = re.fullmatch(r"/topics/([^/]+)(/.*)?", path)

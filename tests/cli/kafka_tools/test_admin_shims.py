@@ -49,22 +49,20 @@ async def test_health_checks_answer_at_a_port_without_a_host_and_fail_without_a_
             await run(line, f"127.0.0.1:{free_ports(1)[0]}")
 
 
-async def test_the_tools_ask_at_a_terminal_before_a_loss_unless_forced(node, run, monkeypatch):
+async def test_the_tools_warn_of_a_loss_and_act_even_at_a_terminal(node, run, monkeypatch):
     await node.create("t")
-    monkeypatch.setattr("cli.client.setting_losses._retention_losses", lambda *_: ["5 records go."])
-    monkeypatch.setattr("cli.group_deletion.queue_losses", lambda *_: ["5 jobs run again."])
+    said = []
     monkeypatch.setattr(Invocation, "may_prompt", True)
-    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
-    monkeypatch.setattr("click.confirm", lambda *_, **__: False)
+    monkeypatch.setattr(Invocation, "notice", lambda _, text: said.append(text))
     for value, tool in enumerate(("kafka-configs --add-config", "kafka-topics --config"), 30):
-        line = f"{tool} retention.ms={value} --alter --topic t"
-        with pytest.raises(Failure, match="nothing was done"):
-            await run(line)
-        await run(f"{line} --force")
+        await run(f"{tool} retention.ms={value} --alter --topic t")
+        assert f"deleted after only {value} ms" in said.pop()
         assert node.running_nodes[0].image.topic("t").configs["retention.ms"] == str(value)
-    for option, problem in (("", "nothing was done"), ("--force", "'g'")):
-        with pytest.raises(Failure, match=problem):
-            await run(f"kafka-consumer-groups --delete --group g {option}")
+    await run("kafka-configs --add-config retention.ms=1 --alter --topic t --force")
+    assert said == []
+    await run("kafka-topics --delete --topic t")
+    assert "Topic t has no records." in said.pop()
+    assert node.running_nodes[0].image.topic("t") is None
 
 
 async def test_settings_of_a_topic(node, run):

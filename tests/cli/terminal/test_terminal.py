@@ -13,6 +13,7 @@ import time
 
 import pytest
 
+from tests.cli.harness.fake_cluster import consequence
 from tests.cli.harness.real_cluster import KRAFT
 
 STREAMS = ("stdin", "stdout", "stderr")
@@ -94,17 +95,16 @@ def test_a_person_is_asked_before_topics_are_deleted(terminal, cluster):
     for name in "ab":
         cluster.add_topic(name, 2)
         cluster.add_record(name, 1, "x")
+    cluster.previews = [[consequence("Records go.")] for _ in range(4)]
     code, screen = terminal("topic", "delete", "a", "b", typed="n\n")
     assert (code, set(cluster.topics)) == (1, {"a", "b"})
-    assert re.search(
-        r"Topic a loses 1.\nTopic b loses 1.\n(.*\n)?Delete 2 topics \(a, b\) on cluster .*\? \[y/N\]: ", screen
-    )
+    assert re.search(r"Records go.\n(.*\n)?Delete 2 topics \(a, b\) on cluster .*\? \[y/N\]: ", screen)
     assert terminal("topic", "delete", "a", "c")[0] == 3, "what is missing comes first"
     assert terminal("topic", "delete", "a", typed="\x04")[0] == 130
     assert set(cluster.topics) == {"a", "b"}
     code, screen = terminal("topic", "delete", "a", "c", "--if-exists", typed="y\n")
     assert (code, set(cluster.topics)) == (0, {"b"})
-    assert re.search(r"Topic a loses 1.\n(.*\n)?Delete topic a on cluster ", screen)
+    assert re.search(r"Records go.\n(.*\n)?Delete topic a on cluster ", screen)
     assert terminal("topic", "delete", "b", "-y")[0] == 0
     assert cluster.topics == {}
 
@@ -114,9 +114,10 @@ def test_a_person_is_asked_before_records_are_trimmed(terminal, cluster):
     cluster.add_topic("a", 1)
     for _ in range(3):
         cluster.add_record("a", 0, "x")
+    cluster.previews = [[consequence("Records go.")]]
     code, screen = terminal("topic", "trim", "a", "-o", "-1", typed="\n")
     assert code == 1
-    assert "Delete up to 2 records from the start of topic a on cluster " in screen
+    assert "Records go.\nTrim topic a on cluster " in screen
     assert [target for _, target in cluster.requests if ":trim" in target] == []
 
 

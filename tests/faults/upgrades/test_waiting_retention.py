@@ -54,7 +54,7 @@ def test_an_upgrade_and_a_rollback_keep_all_records_and_the_upgrade_names_idle_q
 
     upgrade = [str(KRAFT), "-b", cluster.servers, "--yes", "cluster", "upgrade"]
     warning = subprocess.run(upgrade, capture_output=True, text=True, check=True).stderr
-    assert "`kraft group delete QUEUE`:\n  forgotten: jobs\n" in warning
+    assert "queue forgotten, which has no workers, so these topics can grow without limit: jobs." in warning
     ask(nodes[0], "PUT", "/broker-configs/log.retention.ms", {"value": "1"}, status=(204,))
     wait_until(lambda: "queue forgotten keeps records of topic jobs" in cluster.kraft("status"), "the notice")
     wait_until(lambda: starts() == [0, 0, 12], "only the topic without a queue has expired")

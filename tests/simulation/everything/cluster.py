@@ -201,11 +201,14 @@ class WholeCluster(OperatedCluster):
 
     # ---- the command line
 
-    async def kraft(self, *arguments: str, at: int | None = None, killed_after_s: float | None = None) -> Finished:
+    async def kraft(
+        self, *arguments: str, at: int | None = None, killed_after_s: float | None = None, says_yes: bool = True
+    ) -> Finished:
         """Run the real `kraft` command on the operator's machine, against all nodes or only the node `at`."""
         node_ids = [at] if at else sorted(self.node_ids, key=lambda node_id: node_id in self.kept_down)
         servers = ",".join(f"127.0.0.1:{http_port_of(node_id)}" for node_id in node_ids)
-        shared = [] if arguments[0] == "shims" else ["-b", servers, "--yes"]  # a shim takes only its tool's options
+        own = ["-b", servers, *["--yes"] * says_yes]
+        shared = [] if arguments[0] == "shims" else own  # a shim takes only its tool's options
         program = Program(lambda: main.run([*shared, *arguments]), has_own_loop=True)
         self.say(f"$ kraft {' '.join(arguments)}")
         task: asyncio.Task[Any] = self.loop.create_task(program.run(), context=OsProcess(OPERATOR_ADDRESS).context)

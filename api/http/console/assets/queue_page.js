@@ -3,6 +3,7 @@
 import { pageAddress, queueAddress, topicAddress } from "./addresses.js";
 import { createChart, lastHour } from "./chart.js";
 import { createDeadLetters } from "./dead_letters.js";
+import { changeOf } from "./consequences.js";
 import { openForm } from "./dialog.js";
 import { element, pageHead, pane, show, tabs, trail } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
@@ -78,13 +79,16 @@ export function openQueue(root, route, group) {
 function setPaused(group, isPaused) {
   const action = isPaused ? "Pause" : "Resume";
   const change = isPaused ? { value: "true" } : { operation: "DELETE" };
+  const body = { data: [{ name: "share.paused", ...change }] };
   const effect = isPaused ? "Workers finish the jobs that they have, and get no new ones." : "Workers get jobs again.";
   return openForm({
     title: `${action} ${group}`,
     action,
     fields: element("p", {}, effect),
+    changes: () => [changeOf("updateKafkaGroupConfigBatch", { group }, body)],
+    asksOnSubmit: true,
     async submit() {
-      await call("updateKafkaGroupConfigBatch", { group }, { body: { data: [{ name: "share.paused", ...change }] } });
+      await call("updateKafkaGroupConfigBatch", { group }, { body });
       return `${group} is ${isPaused ? "paused" : "resumed"}.`;
     },
   });

@@ -236,7 +236,7 @@ async def test_the_commands_warn_before_the_setting_or_a_seek_deletes_records_an
     queue = await HttpQueue(nodes).create(*"abcde")
     configure = "topic", "config", queue.name, "-c", f"retention.queue={queue.name}"
     await finish(queue, "accept", "accept")
-    assert "Warning" not in (await run_command(nodes, capfd, "group", "seek", queue.name, "--by", 1))[1]
+    assert "will go" not in (await run_command(nodes, capfd, "group", "seek", queue.name, "--by", 1))[1]
     await nodes.commit(f"{queue.name}-audit", {(queue.name, 0): 1})
     code, output = await run_command(nodes, capfd, *configure)
     assert (code, "About 3 records will go" in output, f"them: {queue.name}-audit." in output) == (0, True, True)
@@ -369,7 +369,7 @@ async def test_the_setting_warns_of_a_queue_that_is_missing_or_has_no_dead_lette
     assert advice in await name_queue("create", f"{queue.name}-new", queue.name)
     assert "There is no queue sendrs" in await name_queue("config", queue.name, "sendrs")
     await queue.configure(errors_deadletterqueue_topic_name="dlq.any")
-    assert "Warning" not in await name_queue("config", queue.name, queue.name)
+    assert "failed jobs" not in await name_queue("config", queue.name, queue.name)
 
 
 async def test_the_setting_warns_that_it_deletes_nothing_from_a_topic_that_is_only_compacted(nodes, capfd):

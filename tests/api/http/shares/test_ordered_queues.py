@@ -231,14 +231,14 @@ async def test_health_and_a_metric_show_blocked_jobs_that_fill_the_limit(nodes, 
 
 
 @pytest.mark.ci
-async def test_adding_partitions_warns_only_if_an_ordered_queue_reads_the_topic(nodes, kraft):
+async def test_adding_partitions_names_a_queue_only_if_an_ordered_queue_reads_the_topic(nodes, kraft):
     queue = await ordered(nodes, "a1")
     await queue.acquire(**WAIT)
     code, printed = await kraft("topic", "add-partitions", queue.name, "-n", 1)
     assert code == 0, printed
     assert f"lose their order in queue '{queue.name}'" in printed, printed
     await queue.configure(share_order="none")
-    assert "Warning" not in (await kraft("topic", "add-partitions", queue.name, "-n", 1))[1]
+    assert "lose their order" not in (await kraft("topic", "add-partitions", queue.name, "-n", 1))[1]
 
 
 # ---- urgent topics

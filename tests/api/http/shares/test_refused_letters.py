@@ -62,7 +62,8 @@ async def test_health_has_a_notice_while_the_default_compacts_a_dead_letter_queu
     (notice,) = await health_about(nodes, "dlq.default")
     assert WARNING in notice
     assert f"`kraft topic config dlq.default {ADVICE}`" in notice
-    assert f"Warning: {notice}" in said
+    assert "dead letters with the same key will replace each other" in said
+    assert f"`kraft topic config dlq.default {ADVICE}`" in said
     assert "Warning" not in (await kraft("topic", "config", "dlq.default", *ADVICE.split()))[1]
     assert await health_about(nodes, "dlq.default") == []
 
@@ -72,13 +73,14 @@ async def test_the_commands_warn_when_a_setting_makes_a_compacted_topic_a_dead_l
 ):
     assert "Warning" not in (await kraft("topic", "create", "dlq.first", "dlq.second"))[1]
     assert await health_about(nodes, "dlq.first") == []
-    assert WARNING in (await kraft("group", "config", "g", "-c", "errors.deadletterqueue.topic.name=dlq.first"))[1]
+    _, said = await kraft("group", "config", "g", "-c", "errors.deadletterqueue.topic.name=dlq.first")
+    assert "Topic dlq.first is compacted" in said
     assert len(await health_about(nodes, "dlq.first")) == 1
-    assert WARNING in (await kraft("topic", "config", "dlq.second", "-c", TAKES_LETTERS))[1]
+    assert "replace each other" in (await kraft("topic", "config", "dlq.second", "-c", TAKES_LETTERS))[1]
     for name in ("dlq.first", "dlq.second"):
         await kraft("topic", "config", name, *ADVICE.split())
         _, said = await kraft("topic", "config", name, "-d", "cleanup.policy")
-        assert f"In {name}, dead letters with the same key will replace each other" in said
+        assert f"In topic {name}, dead letters with the same key will replace each other" in said
         await kraft("topic", "delete", name, "-y")
 
 
@@ -88,7 +90,7 @@ async def test_q2_a_job_without_a_key_stays_dying_until_the_advice_is_followed(n
         monkeypatch.setattr(letter_writer, "compacted_config", lambda *_: None)
     queue, jobs = await taken_jobs(nodes, "-0", "a1")
     topic = f"dlq.{queue.name}"
-    await kraft("topic", "config", topic, "-c", "cleanup.policy=compact")
+    await kraft("topic", "config", topic, "-c", "cleanup.policy=compact", "-y")
     await queue.acknowledge("reject", jobs[:1])
     await until(lambda: queue.at_leader().letter_writer.failure)
     assert f"`kraft topic config {topic} {ADVICE}`" in queue.at_leader().letter_writer.failure
@@ -103,7 +105,7 @@ async def test_jobs_without_a_key_hold_up_no_other_letter_and_cost_no_work_while
     monkeypatch.setattr(letter_writer, "LETTERS_MAX", 2)
     queue, jobs = await taken_jobs(nodes, "-0", "-1", "-2", "a3", "-4", "b5", "c6", "-7", "d8")
     topic = f"dlq.{queue.name}"
-    await kraft("topic", "config", topic, "-c", "cleanup.policy=compact")
+    await kraft("topic", "config", topic, "-c", "cleanup.policy=compact", "-y")
     monkeypatch.setattr(letter_writer, "COPY_PAUSE_S", 3600)  # a new letter must not wait for the next attempt
     built = []
     monkeypatch.setattr(letter_writer, "is_refused", lambda *given: built.append(1) or dead_letters.is_refused(*given))

@@ -1,0 +1,36 @@
+"""The dialog of a setting shows the node's sentences, for each effect that a topic's or a queue's setting declares."""
+
+import pytest
+from playwright.async_api import expect
+
+from tests.api.http.previews.examples import QUEUE, SETTINGS, preparations
+from tests.browser.controls import ask, button
+from tests.browser.messages_page import address
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+
+
+async def test_a_settings_dialog_asks_with_the_nodes_sentences_and_sends_nothing_before_the_answer(tab, node):
+    for request in preparations():
+        ask(node, *request)
+    dialog = tab.get_by_role("dialog")
+    for setting in SETTINGS:
+        if setting.kind == "topic":
+            await tab.goto(f"{address(node)}/console/topics?topic={setting.owner}&show=settings")
+        elif setting.owner == QUEUE:
+            await tab.goto(f"{address(node)}/console/queues?queue={QUEUE}&show=settings")
+        else:
+            continue
+        await button(tab, f"Change {setting.name}").click()
+        value = dialog.get_by_label("Value")
+        if setting.value is None:
+            await dialog.get_by_label("Use the default").check()
+        elif setting.value in ("true", "false"):
+            await value.select_option(setting.value)
+        else:
+            await value.fill(setting.value)
+        found = ask(node, "POST", "/changes:preview", {"changes": [setting.change()]})["consequences"]
+        assert found, setting
+        await button(dialog, "Save").click()
+        await expect(dialog.locator(".consequences p")).to_have_text([each["sentence"] for each in found])
+        await button(dialog, "Cancel").click()

@@ -1,0 +1,131 @@
+"""No change of settings lets a job or a dead letter disappear unless the judge has said so, and scripts are stopped."""
+
+from random import Random
+
+import pytest
+
+from tests.simulation.queues.test_default_retention import scenario
+
+C = "/v3/clusters/-"
+QUEUES_COUNT = 8
+OF_TOPICS = {
+    "retention.ms": ["1000", "5000", "86400000", "-1", None],
+    "retention.waits": ["true", "true", None],
+    "retention.bytes": ["1", "100000", None],
+    "cleanup.policy": ["compact", "compact,delete", "", None],
+    "retention.queue": ["fast", None],
+    "retention.jobs": ["true", "false"],
+    "segment.ms": ["1000"],
+    "min.compaction.lag.ms": ["0", "86400000"],
+}
+OF_BROKERS = {"log.retention.ms": ["1000", "-1", None], "log.retention.bytes": ["1", None, None]}
+
+
+async def make_queue(site, name, *, has_copies):
+    """Make a queue with two dead letters and three unfinished jobs, which all have the same key."""
+    await site.run(f"topic create {name} -p 1 -c segment.bytes=14")
+    configs = {"errors.deadletterqueue.copy.record.enable": str(has_copies).lower()}
+    await site.must("PUT", f"/share-groups/{name}", {"topics": [name], "configs": configs})
+    await site.must("PUT", f"/topics/dlq.{name}/configs/segment.bytes", {"value": "14"})
+    text = {"type": "STRING", "data": "job"}
+    for _ in range(5):
+        await site.must("POST", f"/topics/{name}/partitions/0/records", {"key": text, "value": text})
+    for _ in range(2):
+        wanted = {"topics": [name], "max_records": 1, "timeout": 3_000}
+        (job,) = (await site.must("POST", f"/share-groups/{name}/records:acquire", wanted))["records"]
+        await site.must("POST", f"/share-groups/{name}/records:acknowledge", {"reject": [job["receipt"]]})
+        await site.wait(0.5)
+
+
+async def offsets_of(site, topic):
+    offsets = set()
+    for start in ("earliest", *range(5)):
+        _, page = await site.world.ask("GET", f"/topics/{topic}/partitions/0/records?offset={start}&timeout=0", None)
+        offsets.update(record["offset"] for record in page.get("records", ()))
+    return offsets
+
+
+async def has_all_work(site, name, *, has_copies):
+    needed = set(range(2 if has_copies else 0, 5))
+    return needed <= await offsets_of(site, name) and await offsets_of(site, f"dlq.{name}") == {0, 1}
+
+
+async def change_at_random(site, seed):
+    random = Random(seed)
+    copies = {f"q{number}x": random.random() < 0.7 for number in range(QUEUES_COUNT)}
+    for name, has_copies in copies.items():
+        await make_queue(site, name, has_copies=has_copies)
+    await site.run(f"group seek fast --to end -t {','.join(copies)} --queue")
+    assert all([await has_all_work(site, name, has_copies=has_copies) for name, has_copies in copies.items()])
+    warned = set()
+    intact = set(copies)
+    for round_number in range(3):
+        paths = [f"/topics/{random.choice(['', '', 'dlq.'])}{name}/configs:alter" for name in copies]
+        choices = [(path, OF_TOPICS) for path in paths] + [("/broker-configs:alter", OF_BROKERS)] * (round_number == 2)
+        for path, table in choices:
+            values = {name: random.choice(table[name]) for name in random.sample(sorted(table), random.randint(1, 2))}
+            rows = [
+                {"name": k, "operation": "DELETE"} if v is None else {"name": k, "value": v} for k, v in values.items()
+            ]
+            change = {"method": "POST", "path": C + path, "body": {"data": rows}}
+            found = (await site.must("POST", "/changes:preview", {"changes": [change]}))["consequences"]
+            said = " ".join(each["sentence"] for each in found if each["is_destructive"])
+            warned.update(
+                name for name in copies if f"ueue {name}" in said or f"{name}," in said or f", {name}" in said
+            )
+            await site.must("POST", path, change["body"])
+        await site.wait(8)
+        intact = {name for name in sorted(intact) if await has_all_work(site, name, has_copies=copies[name])}
+        assert copies.keys() - intact <= warned, (seed, round_number)
+    return len(copies) - len(intact), len(copies) - len(warned)
+
+
+@pytest.mark.long
+def test_the_judge_foretells_each_job_and_dead_letter_that_a_change_of_settings_deletes():
+    outcomes = []
+
+    async def play(site, seed):
+        outcomes.append(await change_at_random(site, seed))
+
+    for seed in range(6):
+        scenario(settings=("log.cleaner.backoff.ms=1000",))(play)(seed)
+    lost_count, unwarned_count = map(sum, zip(*outcomes, strict=True))
+    assert (lost_count > 5, unwarned_count > 0) == (True, True), "the changes must both hit and miss"
+
+
+@scenario()
+async def test_a_script_needs_yes_only_to_destroy_work_as_a_side_effect(site):
+    await make_queue(site, "mails", has_copies=True)
+    await site.create("plain", 2, "-c retention.ms=-1")
+    for command, words in (
+        ("topic delete mails", "will lose 3 unfinished jobs"),
+        ("topic trim mails -o end -q", "will lose 3 unfinished jobs"),
+        ("topic config mails -c retention.ms=1", "will lose 3 unfinished jobs"),
+        ("topic delete dlq.mails", "up to 2 waiting dead letters"),
+    ):
+        refused = await site.cluster.kraft(*command.split(), says_yes=False)
+        assert (refused.exit_code, words in refused.stderr, "confirm with -y" in refused.stderr) == (1, True, True), (
+            refused
+        )
+    assert await has_all_work(site, "mails", has_copies=True)
+    for command, words in (
+        ("topic config mails -c retention.ms=30d", "can lose the unfinished jobs of queue mails"),
+        ("topic delete plain", "Topic plain has up to 2 records"),
+    ):
+        warned = await site.cluster.kraft(*command.split(), says_yes=False)
+        assert (warned.exit_code, words in warned.stderr) == (0, True), warned
+    assert (await site.run("topic delete mails")).stderr == ""
+
+
+@pytest.mark.ci
+@scenario(nodes_count=3, settings=("offsets.topic.replication.factor=1", "offsets.topic.num.partitions=3"))
+async def test_a_script_needs_yes_while_an_outage_hides_the_queues(site):
+    await site.run("topic create jobs -p 1 -r 3")
+    await site.write("jobs", 2)
+    await site.run("group seek mails --to start -t jobs --queue")
+    coordinator_id = min(site.cluster.nodes().items())[1].groups.coordinator_of("mails").broker_id
+    site.cluster.kept_down.add(coordinator_id)
+    site.cluster.kill(coordinator_id)
+    await site.wait(15)
+    refused = await site.cluster.kraft("topic", "delete", "jobs", says_yes=False)
+    assert (refused.exit_code, "Could not count the unfinished jobs" in refused.stderr) == (1, True), refused
