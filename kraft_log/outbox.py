@@ -30,6 +30,7 @@ from kraft_log.core.outbox.relay import Relay
 from kraft_log.core.outbox.rows import NewRow, Schema
 from kraft_log.core.outbox.store import Failure, Store
 from kraft_log.core.queues.handlers import enable_log
+from kraft_log.core.tracing import unsampled
 from kraft_log.records import Message, to_bytes
 from kraft_log.tasks import _default_client
 
@@ -128,7 +129,8 @@ class Outbox:
             raise ValueError(f"poll_s must be above 0, not {poll_s!r}")
         enable_log()
         relay = Relay(self._store, self._client._parts.lasting_session())
-        relay.run(stop or threading.Event(), drain=drain, poll_s=seconds)
+        with unsampled():
+            relay.run(stop or threading.Event(), drain=drain, poll_s=seconds)
         return relay.written_count
 
     async def arelay(self, *, drain: bool = False, poll_s: float | dt.timedelta = _POLL_S) -> int:

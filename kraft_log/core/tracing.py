@@ -6,6 +6,8 @@ stored, because it may have personal data, and a record is kept much longer than
 
 from __future__ import annotations
 
+import contextlib
+import os
 import sys
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
@@ -13,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kraft_log.records import Header
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from opentelemetry.propagators.textmap import TextMapPropagator
 
@@ -55,3 +57,18 @@ def with_trace(headers: Sequence[Header], trace: Sequence[Header]) -> Sequence[H
     if TRACE_PARENT in names:
         names.add(TRACE_STATE)  # that state belongs to another trace than the record's own
     return [*headers, *(header for header in trace if header.name not in names)]
+
+
+@contextlib.contextmanager
+def unsampled() -> Iterator[None]:
+    """Run the block in a trace that is not sampled. Otherwise each query of a loop that polls would become a trace."""
+    parent = f"{os.urandom(16).hex()}-{os.urandom(8).hex()}"
+    with contextlib.ExitStack() as stack:
+        if "opentelemetry.trace" in sys.modules:
+            from opentelemetry import context  # noqa: PLC0415 - no dependency
+
+            stack.callback(context.detach, context.attach(w3c_propagator().extract({TRACE_PARENT: f"00-{parent}-00"})))
+        if sentry := active_sentry():
+            stack.enter_context(sentry.isolation_scope())
+            sentry.continue_trace({SENTRY_TRACE: f"{parent}-0"})
+        yield

@@ -1,66 +1,17 @@
 """A committed row is written once, or else it is held back and reported, whatever happens to the relay (P8)."""
 
 import contextlib
-import json
-import threading
 
 import pytest
 import sqlalchemy as sa
 
 from kraft_log import Message, Refused
-from kraft_log.core.requests.requester import Requester
 from kraft_log.outbox import Outbox, add_tables
 from kraft_log.testing import cluster
 from tests.python.harness.both_clients import values
 from tests.python.harness.write_tap import refusal
+from tests.python.outbox.relays import AFTER_SEND, BEFORE_SEND, crash, end_claim, failures, relaying, send, tapped
 from tests.waiting import wait_until
-
-BEFORE_SEND = "after the claim"
-AFTER_SEND = "before the delete"
-
-
-class Crash(BaseException):
-    """Ends a relay as a kill would, because no code handles it."""
-
-
-def send(engine, outbox, topic, *texts, **options):
-    with engine.begin() as tx:
-        return [outbox.send(tx, topic, text, **options) for text in texts]
-
-
-@contextlib.contextmanager
-def tapped(handle):
-    """Let `await handle(send, body)` respond to the first batch that has records."""
-    real = Requester._send
-    seen = []
-
-    async def send(requester, attempt):
-        if seen or b'"entries":[{' not in (attempt.call.body or b""):
-            return await real(requester, attempt)
-        seen.append(attempt)
-        return await handle(lambda: real(requester, attempt), json.loads(attempt.call.body))
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Requester, "_send", send)
-        yield
-    assert seen
-
-
-def end_claim(engine):
-    """Make the open batch so old that any relay takes it over."""
-    with engine.begin() as tx:
-        tx.exec_driver_sql("UPDATE kraft_outbox_relay SET claimed_ms = claimed_ms - 60000")
-
-
-def crash(engine, outbox, moment):
-    async def handle(send, _):
-        if moment == AFTER_SEND:
-            await send()
-        raise Crash
-
-    with tapped(handle), pytest.raises(Crash):
-        outbox.relay(drain=True)
-    end_claim(engine)
 
 
 def back_up(engine):
@@ -77,10 +28,6 @@ def back_up(engine):
                     tx.execute(table.insert(), rows)
 
     return restore
-
-
-def failures(outbox):
-    return [(row.id, row.status) for row in outbox.failed_rows()]
 
 
 @pytest.mark.parametrize("moment", [BEFORE_SEND, AFTER_SEND])
@@ -209,18 +156,6 @@ def test_a_restored_database_neither_repeats_nor_drops_rows(engine, outbox, kraf
     outbox.retry("in_doubt")
     outbox.relay(drain=True)
     assert values(kraft_client.read(topic)) == ["old", "new"]
-
-
-@contextlib.contextmanager
-def relaying(outbox):
-    stop = threading.Event()
-    thread = threading.Thread(target=outbox.relay, kwargs={"stop": stop})
-    thread.start()
-    try:
-        yield
-    finally:
-        stop.set()
-        thread.join()
 
 
 def test_a_running_relay_notices_a_restore_even_if_the_new_row_equals_a_lost_one(engine, outbox, kraft_client, topic):

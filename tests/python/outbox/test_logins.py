@@ -1,0 +1,61 @@
+"""On three secure nodes, a relay needs only the permission to write, and a change of its user repeats no row (P8)."""
+
+import pytest
+
+from kraft_log import Client, Refused
+from kraft_log.outbox import Outbox
+from kraft_log.tasks import Queue
+from tests.cli.harness.real_cluster import SecureCluster
+from tests.python.harness.both_clients import values
+from tests.python.outbox.relays import AFTER_SEND, crash, failures, send
+
+pytestmark = pytest.mark.regression
+PASSWORD = "a password for the relay"
+
+
+@pytest.fixture
+def clients(tmp_path, monkeypatch):
+    """The administrator's client, and a function that connects as a user. `old` and `new` may write to `orders`."""
+    cluster = SecureCluster(tmp_path)
+    cluster.run("up", "-n", "3", "--secure", "--host", "localhost", "--any-port", "-q")
+    monkeypatch.chdir(tmp_path)
+    address = f"localhost:{cluster.nodes[0]['http_port']}"
+    try:
+        with Client() as admin:
+            for topic in ("orders", "secrets"):
+                admin.create_topic(topic, partitions=1)
+            for user in ("old", "new"):
+                admin.api.create_user({"user_name": user, "password": PASSWORD})
+                cluster.run("acl", "grant", user, "write", "orders")
+            authority = tmp_path / "kraft-data/security/ca.pem"
+            yield (
+                admin,
+                lambda user, password=PASSWORD: Client(address, user=user, password=password, ca_file=authority),
+            )
+    finally:
+        cluster.run("down", "--timeout", "20")
+
+
+def test_logins_and_permissions_lose_and_repeat_no_row(sqlite_engine, clients):
+    engine = sqlite_engine
+    admin, connect = clients
+    with connect("old") as first, connect("new") as second, connect("new", "wrong") as third:
+        old, new, wrong = (Outbox(engine, client=client) for client in (first, second, third))
+        old.create_tables()
+        (forbidden,) = send(engine, old, "secrets", "forbidden")
+        send(engine, old, "orders", "a")
+        with pytest.raises(Refused):
+            wrong.relay(drain=True)
+        assert failures(old) == []
+        old.relay(drain=True)
+        (doubtful,) = send(engine, old, "orders", "b")
+        crash(engine, old, AFTER_SEND)
+        for text, outbox in (("c", new), ("d", old), ("e", new)):
+            send(engine, outbox, "orders", text)
+            outbox.relay(drain=True)
+        assert values(admin.read("orders")) == ["a", "b", "c", "d", "e"]
+        assert failures(old) == [(forbidden, "refused"), (doubtful, "in_doubt")]
+        with engine.begin() as tx:
+            Queue("orders").task(name="note")(lambda: None).using(outbox=tx).enqueue()
+        assert new.relay(drain=True) == 1
+        assert admin.api.get_topic_config("orders", "retention.jobs")["value"] == "true"
