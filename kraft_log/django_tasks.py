@@ -19,6 +19,7 @@ from asgiref.sync import sync_to_async
 from django.apps import apps
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
 from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, Task, TaskResult, TaskResultStatus, task_backends
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.exceptions import InvalidTask
@@ -27,11 +28,14 @@ from django.utils import timezone
 
 from kraft_log._django_modules import declares_tasks
 from kraft_log.client import Client
+from kraft_log.core.outbox.rows import JobQueue, NewRow, row_id_of
 from kraft_log.core.queues.adoption import FirstJobs
 from kraft_log.core.queues.finished_jobs import resolve_delete_finished, settings_for
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.core.tasks.task_calls import TaskRecord
+from kraft_log.core.tasks.task_declaration import Declaration
 from kraft_log.core.tasks.task_sends import ref_of, retry_for_space, send_call
+from kraft_log.outbox import Outbox
 from kraft_log.records import CancelOutcome, JobStatus, Message
 
 _CLIENT_OPTIONS = tuple(inspect.signature(Client).parameters)
@@ -78,10 +82,11 @@ class EnqueuedResult(TaskResult):
 class KraftBackend(BaseTaskBackend):
     """Writes each task to the topic of its queue.
 
-    `OPTIONS` has the arguments of `Client`, and four more: `topic_prefix` goes before the name of each queue, and
+    `OPTIONS` has the arguments of `Client`, and five more: `topic_prefix` goes before the name of each queue, and
     `group` is the workers' queue, to which the first task adds its topic.
     `imports` lists the modules with tasks that a worker must import besides those of the installed applications.
     With `delete_finished`, or else `KRAFT_DELETE_FINISHED`, a worker makes its topics delete the finished tasks.
+    `outbox` is the alias of a database, in whose current transaction `enqueue` then only inserts the task.
     """
 
     supports_defer = True
@@ -96,6 +101,11 @@ class KraftBackend(BaseTaskBackend):
         self.topic_prefix: str = self._client_options.pop("topic_prefix", "")
         self.group: str | None = self._client_options.pop("group", None)
         self.imports: list[str] = self._client_options.pop("imports", [])
+        self._outbox_alias: str | None = self._client_options.pop("outbox", None)
+        if self._outbox_alias is not None and self._outbox_alias not in connections:
+            raise ImproperlyConfigured(
+                f"outbox in TASKS[{alias!r}] must be the alias of a database, such as 'default'."
+            )
         delete_finished = self._client_options.pop("delete_finished", None)
         if not isinstance(delete_finished, bool | None):
             raise TypeError(f"delete_finished in TASKS[{alias!r}] must be True or False, not {delete_finished!r}")
@@ -106,7 +116,7 @@ class KraftBackend(BaseTaskBackend):
 
     def check(self, **_: Any) -> list[checks.Error]:
         """Return an error for each unknown option. `manage.py check` calls this."""
-        hint = f"The options are topic_prefix, group, imports, delete_finished, {', '.join(_CLIENT_OPTIONS)}."
+        hint = f"The options are topic_prefix, group, imports, delete_finished, outbox, {', '.join(_CLIENT_OPTIONS)}."
         return [
             checks.Error(f"TASKS[{self.alias!r}] has the unknown option {name!r}.", hint=hint, id="kraft.E001")
             for name in self._client_options
@@ -121,8 +131,15 @@ class KraftBackend(BaseTaskBackend):
             known = _clients[self.alias] = (self._client_options, Client(**self._client_options))
         return known[1]
 
+    @property
+    def outbox(self) -> Outbox:
+        """The outbox in the database of the option `outbox`, with this backend's client."""
+        if self._outbox_alias is None:
+            raise ImproperlyConfigured(f'TASKS[{self.alias!r}] has no option "outbox".')
+        return Outbox(connections[self._outbox_alias], client=self.client)
+
     def enqueue(self, task: Task, args: Any, kwargs: dict[str, Any]) -> EnqueuedResult:
-        """Store a call of the task, and return when all in-sync replicas have it.
+        """Store a call of the task, and return when all in-sync replicas have it, or when the outbox has its row.
 
         Raises KraftError, or InvalidTask for a task that no worker could find.
         """
@@ -142,13 +159,14 @@ class KraftBackend(BaseTaskBackend):
         fields = msgspec.structs.asdict(call) | {"args": result.args, "kwargs": result.kwargs}
         value = json.dumps(fields, allow_nan=False, ensure_ascii=False, default=dt.datetime.isoformat)
         topic = self.topic_prefix + task.queue_name
-        client = self.client
-        if (at := task.run_after) is None:
-            ref = retry_for_space(client, lambda: send_call(client, topic, Message(value)))
+        due = task.run_after
+        if due is not None and timezone.is_naive(due):
+            due = due.astimezone()
+        if self._outbox_alias is None:
+            ref = self._store(topic, value, result.id, due)
         else:
-            due = at if timezone.is_aware(at) else at.astimezone()
-            ref = ref_of(retry_for_space(client, lambda: client.schedule(topic, value, id=call.id, at=due)))
-        self._enlist(topic)
+            queue = JobQueue(Declaration(self.group or "", [topic], None, {}, delete_finished=self.delete_finished))
+            ref = NewRow(result.id, topic, Message(value), at=due, queue=queue).insert(connections[self._outbox_alias])
         given = {field.name: getattr(result, field.name) for field in dataclasses.fields(result) if field.init}
         enqueued = EnqueuedResult(**given, ref=ref)
         task_enqueued.send(type(self), task_result=enqueued)
@@ -156,19 +174,25 @@ class KraftBackend(BaseTaskBackend):
 
     def state(self, ref: str) -> JobStatus:
         """Return the state of the job with this reference, as `Client.job_state` does. It needs the option `group`."""
-        return self.client.job_state(self._required_group(), ref)
+        group = self._required_group()
+        return self.client.job_state(group, ref) if row_id_of(ref) is None else self.outbox.state(ref)
 
     def cancel(self, ref: str) -> CancelOutcome:
         """Cancel the job with this reference, as `Client.cancel_job` does. It needs the option `group`."""
-        return self.client.cancel_job(self._required_group(), ref)
+        group = self._required_group()
+        return self.client.cancel_job(group, ref) if row_id_of(ref) is None else self.outbox.cancel(ref)
 
     async def astate(self, ref: str) -> JobStatus:
         """Do the same as `state`, but wait in a thread."""
+        if row_id_of(ref) is not None:
+            return await self.outbox.astate(ref)  # it closes the thread's connection
         status: JobStatus = await sync_to_async(self.state, thread_sensitive=False)(ref)
         return status
 
     async def acancel(self, ref: str) -> CancelOutcome:
         """Do the same as `cancel`, but wait in a thread."""
+        if row_id_of(ref) is not None:
+            return await self.outbox.acancel(ref)
         outcome: CancelOutcome = await sync_to_async(self.cancel, thread_sensitive=False)(ref)
         return outcome
 
@@ -178,6 +202,16 @@ class KraftBackend(BaseTaskBackend):
                 f'TASKS[{self.alias!r}] needs the option "group", which names the workers\' queue.'
             )
         return self.group
+
+    def _store(self, topic: str, value: str, call_id: str, due: dt.datetime | None) -> str:
+        """Send a task's record to the cluster, and return its reference."""
+        client = self.client
+        if due is None:
+            ref = retry_for_space(client, lambda: send_call(client, topic, Message(value)))
+        else:
+            ref = ref_of(retry_for_space(client, lambda: client.schedule(topic, value, id=call_id, at=due)))
+        self._enlist(topic)
+        return ref
 
     def _enlist(self, topic: str) -> None:
         """Add the topic to the workers' queue, or else have it keep its tasks until a worker does that."""

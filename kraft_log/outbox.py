@@ -17,21 +17,24 @@ import contextlib
 import functools
 import os
 import threading
+import time
 from typing import TYPE_CHECKING, Final, Literal
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
+from kraft_log._clock import monotonic
 from kraft_log._durations import in_seconds
 from kraft_log.client import Client
 from kraft_log.core.access import redirection
 from kraft_log.core.outbox import tables
 from kraft_log.core.outbox.databases import call_as_main, database_of, in_thread
 from kraft_log.core.outbox.relay import Relay
-from kraft_log.core.outbox.rows import NewRow, Schema
-from kraft_log.core.outbox.store import Failure, Store
+from kraft_log.core.outbox.rows import NewRow, Schema, row_id_of
+from kraft_log.core.outbox.store import Failure, Found, Store
 from kraft_log.core.queues.handlers import enable_log
 from kraft_log.core.tracing import unsampled
-from kraft_log.records import Message, to_bytes
+from kraft_log.errors import Unavailable
+from kraft_log.records import CancelOutcome, JobStatus, Message, to_bytes
 from kraft_log.tasks import _default_client
 
 if TYPE_CHECKING:
@@ -45,6 +48,24 @@ if TYPE_CHECKING:
 __all__ = ["FailedRow", "Outbox", "OutboxStatus", "add_tables", "tables_sql"]
 
 _POLL_S: Final = 0.02
+_STATES: Final = {
+    "delayed": JobStatus("scheduled"),
+    "waiting": JobStatus("waiting", 0, note="it waits for the outbox's relay"),
+    "claimed": JobStatus("waiting", 0, note="the outbox's relay is sending it"),
+    "blocked": JobStatus("waiting", 0, note="it waits in the outbox, behind a failed row of its key"),
+    "refused": JobStatus("waiting", 0, note="the cluster has refused its row, which waits for Outbox.retry"),
+    "in_doubt": JobStatus("unknown", note="its row in the outbox is in doubt"),
+    "removed": JobStatus("finished", is_cancelled=True),
+    "eager": JobStatus("finished"),
+    "missing": JobStatus("unknown", note="its transaction has not committed, or it left the outbox over a week ago"),
+}
+"""The state of a job that the relay has not sent, by its `Found.status`."""
+_CANCEL_OUTCOMES: Final[dict[str, CancelOutcome]] = {
+    "in_doubt": "unknown",
+    "removed": "cancelled",
+    "eager": "finished",
+    "missing": "unknown",
+}
 
 
 class Outbox:
@@ -149,6 +170,46 @@ class Outbox:
             stop.set()
             with contextlib.suppress(Exception):
                 await running
+
+    def state(self, ref: str) -> JobStatus:
+        """Return the state of a job that was enqueued with `using(outbox=tx)`, as `Queue.state` does for other jobs.
+
+        The reference works from the commit until a week after the relay has sent the job. Otherwise, and for a row that
+        is in doubt, the state is `unknown`. The job of a refused row is `waiting`, and has that row's error.
+        """
+        found = self._store.find(_row_id(ref))
+        if found.ref is not None:
+            return self._client.job_state(_queue_of(found), found.ref)
+        return structs.replace(_STATES[found.status], error=found.error)
+
+    async def astate(self, ref: str) -> JobStatus:
+        """Do the same as `state`."""
+        return await in_thread(self._database, lambda: self.state(ref))
+
+    def cancel(self, ref: str) -> CancelOutcome:
+        """Cancel a job that was enqueued with `using(outbox=tx)`, as `Queue.cancel` does for other jobs.
+
+        This commits by itself, so call it outside your transactions. If a relay is sending the job, the call waits for
+        that, and raises `Unavailable` after the client's `timeout_s`.
+        """
+        row_id = _row_id(ref)
+        began_s = monotonic()
+        while (found := self._store.find(row_id)).ref is None:
+            if found.status in _CANCEL_OUTCOMES:
+                return _CANCEL_OUTCOMES[found.status]
+            if found.status != "claimed":
+                self._store.cancel(row_id)  # a relay may be faster, which the next look shows
+            elif monotonic() < began_s + self._client._parts.session.timeout_s:
+                time.sleep(_POLL_S)
+            else:
+                raise Unavailable(
+                    "the job was not cancelled, because its batch is still open: check the relay, and retry"
+                )
+        return self._client.cancel_job(_queue_of(found), found.ref)
+
+    async def acancel(self, ref: str) -> CancelOutcome:
+        """Do the same as `cancel`."""
+        return await in_thread(self._database, lambda: self.cancel(ref))
 
     def status(self) -> OutboxStatus:
         """Count the rows in the table, for monitoring."""
@@ -256,6 +317,18 @@ def _new_row(  # noqa: PLR0917 - the arguments of `send`, in their order
         raise ValueError(f"schema_version must be a whole number from 1, and needs schema, not {version!r}")
     named = None if schema is False else Schema(f"{topic}-value" if schema is True else schema, version)
     return NewRow(os.urandom(16).hex(), topic, message, delay_s=delay_s, at=at, schema=named)
+
+
+def _row_id(ref: str) -> str:
+    if (row_id := row_id_of(ref)) is None:
+        raise ValueError(f"{ref[:100]!r} is not the reference of an outbox's job. For another job, ask its queue.")
+    return row_id
+
+
+def _queue_of(found: Found) -> str:
+    if not found.queue:
+        raise ValueError('the queue of this job is unknown, because its Django backend had no option "group"')
+    return found.queue
 
 
 def _chosen(rows: str | Iterable[str]) -> Failure | Sequence[str]:

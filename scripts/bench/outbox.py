@@ -100,7 +100,9 @@ def measure(python: str, source: str, worker: Sequence[str], count: int) -> dict
         (folder / "app.py").write_text(COMMON + source)
 
         def call(statement: str) -> str:
-            return subprocess.check_output([python, "-c", f"import app; {statement}"], cwd=folder, text=True, timeout=300)
+            return subprocess.check_output(
+                [python, "-c", f"import app; {statement}"], cwd=folder, text=True, timeout=300
+            )
 
         call("app.set_up()")
         with running(worker, folder):

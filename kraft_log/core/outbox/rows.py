@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 ID_HEADER: Final = "__outbox.id"
 """It makes each batch's content unique, so the cluster never takes other rows for a repeat, even after a restore."""
+EAGER_ID: Final = 32 * "0"
+"""The id in the reference of a job that an eager queue has run, without a row."""
 _TOPIC_NAME: Final = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 _REF: Final = re.compile(rf"{_TOPIC_NAME.pattern}:outbox:([0-9a-f]{{32}})")
 DELAY_S_MAX: Final = 100 * 366 * 86400
@@ -87,7 +89,7 @@ class NewRow:
         headers = [(header.name, header.value) for header in traced if header.name != ID_HEADER]
         delay_ms, at_ms = _timing(delay_s, at)
         self.id = row_id
-        self.ref = f"{topic}:outbox:{row_id}"
+        self._ref = row_ref(topic, row_id)
         self._parameters: Mapping[str, object] = {
             "id": row_id,
             "status": "waiting" if at_ms is None and not delay_ms else "delayed",
@@ -100,11 +102,14 @@ class NewRow:
             "details": msgspec.json.encode(Details(headers, partition, row.timestamp, schema, queue)).decode(),
         }
 
-    def insert(self, tx: object) -> None:
+    def insert(self, tx: object) -> str:
+        """Insert the row, and return the reference that it has as a job."""
         execute_in(tx, _INSERT, self._parameters)
+        return self._ref
 
-    async def ainsert(self, tx: object) -> None:
+    async def ainsert(self, tx: object) -> str:
         await await_in(tx, _INSERT, self._parameters)
+        return self._ref
 
 
 class ClaimedRow(NamedTuple):
@@ -131,6 +136,10 @@ class ClaimedRow(NamedTuple):
             value["subject"] = schema.subject
             value["schema_version"] = schema.version or schema_versions.get(schema.subject)
         return entry
+
+
+def row_ref(topic: str, row_id: str) -> str:
+    return f"{topic}:outbox:{row_id}"
 
 
 def row_id_of(ref: str) -> str | None:

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeVar
 
 import msgspec
 
-from kraft_log.core.outbox.rows import ClaimedRow, decode_details
+from kraft_log.core.outbox.rows import EAGER_ID, ClaimedRow, decode_details
 from kraft_log.core.outbox.tables import create_statements
 from kraft_log.records import to_bytes
 
@@ -109,12 +109,12 @@ class Choice(NamedTuple):
 
 
 class Found(NamedTuple):
-    """What has become of a row. The status is that of its table, `sent` or `removed`."""
+    """What has become of a row. The status is that of its table, `sent`, `removed`, `eager` or `missing`."""
 
     status: str
-    error: str | None
-    queue: str | None
-    ref: str | None
+    error: str | None = None
+    queue: str | None = None
+    ref: str | None = None
 
 
 class _Locked(NamedTuple):
@@ -260,9 +260,11 @@ class Store:
 
     # ---- for the application and its operator
 
-    def find(self, row_id: str) -> Found | None:
+    def find(self, row_id: str) -> Found:
+        if row_id == EAGER_ID:
+            return Found("eager")
         rows = self.database.read(_FIND, {"id": row_id})
-        return Found(*rows[0]) if rows else None
+        return Found(*rows[0]) if rows else Found("missing")
 
     def cancel(self, row_id: str) -> None:
         """Remove the row, unless a relay may have written it."""

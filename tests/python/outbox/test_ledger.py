@@ -18,8 +18,8 @@ from tests.waiting import wait_until
 
 TRANSACTIONS = 10_000
 THREADS = 8
-KEYS = 100
-FAULTS = ("relay", "database", "node", "relay", "database", "relay", "node", "relay")
+KEYS_PER_THREAD = 7
+FAULTS = ("relays", "database", "relays", "node", "relays", "database", "node", "relays")
 RELAY = """
 import os, sys
 import psycopg, sqlalchemy.dialects.postgresql
@@ -35,7 +35,14 @@ while sys.stdin.readline():  # a fork replaces a killed relay much faster than a
     else:
         Outbox(sqlalchemy.create_engine(sys.argv[1]), client=Client(sys.argv[2])).relay()
 """
-COUNT = sa.text("UPDATE ledger SET count = count + 1 WHERE key = :key RETURNING count")
+LEDGER = """
+SET LOCAL synchronous_commit = on;
+CREATE TABLE ledger (key bytea, value bytea);
+CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
+    AS 'BEGIN INSERT INTO ledger VALUES (NEW.key, NEW.value); RETURN NULL; END';
+CREATE TRIGGER note AFTER INSERT ON kraft_outbox FOR EACH ROW EXECUTE FUNCTION note()
+"""
+"""Only the database knows which transactions have committed, because its crash hides the outcome of some."""
 
 
 @contextlib.contextmanager
@@ -54,16 +61,27 @@ def relays_of(url, servers):
             os.killpg(parent.pid, signal.SIGKILL)
 
 
-def transact(engine, outbox, topic, key, *, commits):
-    """Count up the key's row in the ledger, and send that count. The row's lock gives a key's transactions an order."""
-    while True:
-        try:
-            with engine.connect() as tx:
-                count = tx.execute(COUNT, {"key": key}).scalar_one()
-                outbox.send(tx, topic, count if commits else "rolled back", key=key)
-                return tx.commit() if commits else tx.rollback()
-        except sa.exc.OperationalError:
-            time.sleep(0.05)  # sleeps: the database is restarting
+def run_transactions(engine, topic, thread, ended):
+    """Send rising numbers, and roll back every fifth. Only one thread has a key, so its transactions do not overlap."""
+    outbox = Outbox(engine)
+    for number in range(TRANSACTIONS // THREADS):
+        while True:
+            try:
+                with engine.connect() as tx:
+                    outbox.send(tx, topic, number, key=f"{thread}-{number % KEYS_PER_THREAD}")
+                    if number % 5:
+                        tx.commit()
+                break
+            except sa.exc.OperationalError:
+                time.sleep(0.05)  # sleeps: the database is restarting
+        ended.append(number)
+
+
+def numbers_by_key(pairs):
+    found = defaultdict(list)
+    for key, value in pairs:
+        found[key].append(int(value))
+    return found
 
 
 @pytest.mark.ci
@@ -72,54 +90,44 @@ def test_the_topic_equals_the_ledger(postgres_server, postgres_engine, kraft_clu
     engine = postgres_engine
     chance = random.Random(int(os.environ.get("KRAFT_TEST_SEED") or 0))
     topic = kraft_cluster.create_topic(partitions=3)
-    outbox = Outbox(engine)
-    outbox.create_tables()
+    Outbox(engine).create_tables()
     with engine.begin() as tx:
-        tx.exec_driver_sql("SET LOCAL synchronous_commit = on")
-        tx.exec_driver_sql("CREATE TABLE ledger (key int PRIMARY KEY, count int)")
-        tx.exec_driver_sql(f"INSERT INTO ledger SELECT generate_series(1, {KEYS}), 0")
+        tx.exec_driver_sql(LEDGER)
     watcher = sa.create_engine(engine.url, pool_pre_ping=True)
+    ended = []
 
-    def is_batch_open():
+    def query(statement):
         with watcher.connect() as tx:
-            return tx.exec_driver_sql("SELECT 1 FROM kraft_outbox WHERE status = 'claimed' LIMIT 1").first()
+            return tx.exec_driver_sql(statement).all()
 
-    with (
-        relays_of(postgres_server.url(), kraft_cluster.http_servers) as start_relay,
-        ThreadPoolExecutor(THREADS) as pool,
-    ):
-        pids = [start_relay() for _ in range(3)]
-        transactions = []
-        for fault in FAULTS:
-            share = [
-                pool.submit(transact, engine, outbox, topic, chance.randint(1, KEYS), commits=number % 5 > 0)
-                for number in range(TRANSACTIONS // len(FAULTS))
-            ]
-            transactions += share
-            share[chance.randrange(len(share) // 4, len(share) // 2)].result()
-            wait_until(lambda: is_batch_open() or share[-1].done())  # noqa: B023 - it is called at once
-            if fault == "relay":
+    def wait_for_open_batch(count):
+        wait_until(lambda: len(ended) >= count)
+        wait_until(lambda: query("SELECT 1 FROM kraft_outbox WHERE status = 'claimed'") or len(ended) == TRANSACTIONS)
+
+    with relays_of(postgres_server.url(), kraft_cluster.http_servers) as start, ThreadPoolExecutor(THREADS) as pool:
+        pids = [start(), start()]
+        threads = [pool.submit(run_transactions, engine, topic, thread, ended) for thread in range(THREADS)]
+        for number, fault in enumerate(FAULTS, 1):
+            wait_for_open_batch(number * TRANSACTIONS // (len(FAULTS) + 2) + chance.randrange(500))
+            if fault == "relays":
                 for pid in pids:
                     os.kill(pid, signal.SIGKILL)
-                pids = [start_relay() for _ in pids]
+                pids = [start(), start()]
             elif fault == "node":
                 kraft_cluster.mend()
                 kraft_cluster.kill(chance.randint(1, 3))
             else:
                 postgres_server.kill()
                 postgres_server.start()
-        for transaction in transactions:
-            transaction.result()
+        for thread in threads:
+            thread.result()
         wait_until(lambda: Outbox(watcher).status().waiting_count == 0)
-    assert Outbox(watcher).failed_rows() == []
-    with watcher.connect() as tx:
-        ledger = dict(tx.exec_driver_sql("SELECT key, count FROM ledger").all())
+    assert query("SELECT * FROM kraft_outbox") == []
+    committed = numbers_by_key(query("SELECT key, value FROM ledger"))
     watcher.dispose()
-    # A crash of this server loses its last commits, and a commit whose response was lost is repeated.
-    assert sum(ledger.values()) > 0.7 * TRANSACTIONS
     kraft_cluster.mend()
-    found = defaultdict(list)
-    for record in kraft_client.read(topic):
-        found[int(record.key)].append(record.text)
-    assert found == {key: [str(number) for number in range(1, count + 1)] for key, count in ledger.items()}
+    written = numbers_by_key((record.key, record.value) for record in kraft_client.read(topic))
+    assert written == {key: sorted(numbers) for key, numbers in committed.items()}
+    assert all(number % 5 for numbers in written.values() for number in numbers)
+    assert sum(map(len, written.values())) > 0.6 * TRANSACTIONS  # a crash of this server loses its last commits
     kraft_cluster.delete_topic(topic)
