@@ -530,3 +530,37 @@ async def test_l12_a_full_disk_costs_a_task_no_attempt(python, tmp_path, monkeyp
             assert {f"{name}:1:SUCCESSFUL" for name in names} <= set(ledger())
         finally:
             kill(worker)
+
+
+IN_TRANSACTIONS = """
+import asyncio, datetime, django
+django.setup()
+from django.core.management import call_command
+from django.db import transaction
+from django.tasks import default_task_backend as backend
+from django.utils import timezone
+from shop.tasks import greet
+
+call_command("migrate", verbosity=0)
+with transaction.atomic():
+    lost = greet.enqueue("rolled back")
+    transaction.set_rollback(True)
+with transaction.atomic():
+    kept, late = greet.enqueue("kept"), greet.enqueue("late")
+later = asyncio.run(greet.using(run_after=timezone.now() + datetime.timedelta(hours=1)).aenqueue("later"))
+print(*(backend.state(result.ref).state for result in (lost, kept, later)), backend.outbox.relay(drain=True))
+print(backend.cancel(late.ref), asyncio.run(backend.acancel(later.ref)), asyncio.run(backend.astate(late.ref)).state)
+"""
+
+
+def test_a_backend_with_an_outbox_commits_tasks_with_the_transaction(project, tmp_path):
+    settings = """
+from usual import *
+INSTALLED_APPS += ["kraft_log.django_outbox"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}}
+TASKS["default"]["OPTIONS"] |= {"outbox": "default", "group": TOPIC}
+"""
+    tasks = "from django.tasks import task\n@task\ndef greet(name): print(name)"
+    write(tmp_path, {"settings.py": settings, "shop/tasks.py": tasks})
+    assert project("-c", IN_TRANSACTIONS).stdout == "unknown waiting scheduled 2\ncancelled cancelled finished\n"
+    assert project().stdout == "kept\n"

@@ -276,3 +276,51 @@ def test_webhooks_are_signed_and_each_answer_is_honoured(application):
     assert min(times[name][1] - times[name][0] for name in ("seconds", "date")) > 1.99
     verified = application.run("python", "-c", VERIFY_WEBHOOKS, secret, json.dumps(requests))
     assert verified.split() == [request["path"] for request in requests]
+
+
+CUSTOMERS = """# mypy: ignore-errors
+import pathlib, subprocess, sys, time
+from fastapi.testclient import TestClient
+from followed_jobs import app
+
+def order(customer, pages):
+    return browser.post("/orders", json={"customer": customer, "pages": pages}).json().get("id")
+
+def wait_for(number, state):
+    while (status := browser.get(f"/orders/{number}").json())["state"] != state:
+        time.sleep(0.05)
+    return status
+
+def cancel(number):
+    return browser.delete(f"/orders/{number}").json()["result"]
+
+options = "work --tasks followed_jobs:invoices --outbox followed_jobs:outbox -j 8".split()
+with TestClient(app) as browser:
+    assert (cancel(order("early", 0)), order("too long", 101)) == ("cancelled", None)
+    with subprocess.Popen([pathlib.Path(sys.executable).with_name("kraft"), *options]) as worker:
+        try:
+            wait_for(running := order("running", 100), "running")
+            assert cancel(running) == "requested"
+            (switch := pathlib.Path("printer-is-off")).touch()
+            assert "the printer is off" in wait_for(failed := order("failed", 0), "delayed")["error"]
+            assert cancel(failed) == "cancelled"
+            switch.unlink()
+            assert not wait_for(order("alice", 0), "finished")["is_cancelled"]
+            assert wait_for(running, "finished")["is_cancelled"]
+        finally:
+            worker.terminate()
+"""
+
+
+def test_jobs_commit_with_their_orders_and_are_followed_cancelled_and_traced(application):
+    (application.folder / "customers.py").write_text(CUSTOMERS)
+    application.kraft.delete_topic("orders")
+    application.kraft.create_topic("orders")
+    lines = application.run("python", "customers.py").splitlines()
+    assert [line for line in lines if line.startswith("Printed")] == ["Printed the invoice of alice"]
+    spans = [json.loads(line) for line in lines if line.startswith("{")]
+    requests = {span["context"]["span_id"] for span in spans if span["name"] == "place order"}
+    assert [span["parent_id"] in requests for span in spans if span["name"] == "print_invoice"] == 3 * [True]
+    with application.kraft.client() as kraft:
+        assert [event.key for event in kraft.read("orders")] == [b"early", b"running", b"failed", b"alice"]
+        assert kraft.api.list_share_group_dead_letters("invoices")["letters"] == []
