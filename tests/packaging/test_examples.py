@@ -299,7 +299,7 @@ with TestClient(app) as browser:
     assert (cancel(order("early", 0)), order("too long", 101)) == ("cancelled", None)
     with subprocess.Popen([pathlib.Path(sys.executable).with_name("kraft"), *options]) as worker:
         try:
-            wait_for(running := order("running", 100), "running")
+            wait_for(running := order("running", 60), "running")
             assert cancel(running) == "requested"
             (switch := pathlib.Path("printer-is-off")).touch()
             assert "the printer is off" in wait_for(failed := order("failed", 0), "delayed")["error"]

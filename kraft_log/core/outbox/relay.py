@@ -218,9 +218,9 @@ class Relay:
             for row, written in zip(batch.rows, response["successes"], strict=True)
             if row.details.queue is not None
         ]
+        self._enlist_topics(batch)  # first, because a job's place is of use only once its queue exists
         self._store.finish(batch, jobs)
         self.written_count += len(batch.rows)
-        self._enlist_topics(batch)
 
     def _write(self, writer: str, sequence: int, entries: list[AtomicBatchRequestEntry]) -> AtomicBatchResponse:
         session = self._session

@@ -52,7 +52,6 @@ def test_the_cancel_of_a_claimed_row_waits_for_its_place(engine, outbox, queue, 
     crash(engine, outbox, moment)
     with Client("127.0.0.1:1", timeout_s=0.01) as impatient, pytest.raises(Unavailable, match="not cancelled"):
         Outbox(engine, client=impatient).cancel(ref)
-    queue.declare()
     with relaying(outbox):
         assert outbox.cancel(ref) == "cancelled"
     queue.drain()
