@@ -234,7 +234,7 @@ class ExportFolder:
             raise self._other_run()
         self._number = number
         self.state = step.state
-        for staged, name in sorted(step.files.items(), key=itemgetter(1)):  # readers take the types from the first
+        for staged, name in sorted(step.files.items(), key=itemgetter(1)):  # the columns file first (X3)
             await self._publish(self._state_prefix + staged, self.prefix + name)
         await self._delete_replaced(step)
         outdated = {self._state_prefix + name for name, its_number in present.items() if its_number <= number}

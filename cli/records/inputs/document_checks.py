@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import stat
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from cli.records.inputs.key_partitions import SplitKeysFailure
 from cli.records.inputs.line_source import READ_BYTES
@@ -18,18 +18,23 @@ if TYPE_CHECKING:
     from cli.records.inputs.import_labels import ImportLabels
     from cli.records.inputs.key_partitions import KeyPartitions
     from cli.records.inputs.line_runs import InputRun, Line
-    from cli.records.producing.schema_encoding import SchemaEncoder
 
 _COUNT: Final = re.compile(rb'"partitions_count": ?(\d+)[,}]')
 _OTHER_SIGNS: Final = (b'"key_schema_id"', b'{"event":"start"', b"\nid: ")
 """Lines with one of these may be refused although they name no other number of partitions."""
 
 
+class KeyEncoder(Protocol):
+    """The `SchemaEncoder` of `--key-schema`."""
+
+    def restores(self, former_id: object) -> bool: ...
+
+
 class DocumentChecks:
     """`labels` is None with `--schema-ids keep`, and `partitions` is None if the user has chosen the partitions."""
 
     def __init__(
-        self, labels: ImportLabels | None, partitions: KeyPartitions | None, key_encoder: SchemaEncoder | None
+        self, labels: ImportLabels | None, partitions: KeyPartitions | None, key_encoder: KeyEncoder | None
     ) -> None:
         self._labels = labels
         self._partitions = partitions

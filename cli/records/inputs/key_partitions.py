@@ -7,15 +7,30 @@ Invariant (X2): without that decision, no keyed record is written whose number m
 """
 
 from functools import cached_property
+from typing import Protocol
 
 from cli.client.http_client import HttpClient
-from cli.records.producing.producer import ProduceOptions
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import count
 
 
 class SplitKeysFailure(Failure):
     """A key's later records would go to another partition than its copied ones."""
+
+
+class Placement(Protocol):
+    """The part of `ProduceOptions` that says where records go."""
+
+    @property
+    def topic(self) -> str: ...
+    @property
+    def partition(self) -> int | None: ...
+    @property
+    def by_key(self) -> bool: ...
+    @property
+    def keeps_partitions(self) -> bool: ...
+    @property
+    def noun(self) -> str: ...
 
 
 class KeyPartitions:
@@ -27,7 +42,7 @@ class KeyPartitions:
         self._noun = noun
 
     @classmethod
-    def of(cls, client: HttpClient, options: ProduceOptions) -> "KeyPartitions | None":
+    def of(cls, client: HttpClient, options: Placement) -> "KeyPartitions | None":
         """Return the check for a command, or None if its user has chosen the partitions."""
         has_chosen = options.by_key or options.keeps_partitions or options.partition is not None
         return None if has_chosen else cls(client, options.topic, options.noun)
