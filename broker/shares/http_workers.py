@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final
 
-from broker.groups.share.group import HTTP_IDLE_MS
+from broker.groups.share.state import HTTP_IDLE_MS
 from broker.shares.calls import HttpWorker, WorkerName
 from broker.shares.offset_runs import Lock
 
