@@ -163,10 +163,13 @@ class LetterWriter:
             queue.store_if_changed()
             claim = budget.claim(destination, sum(len(letter.fields) for letter in letters.values()))
         if letters:
+            settings = queue.settings
             try:
-                await send_letters(self._context, queue.settings, origin, list(letters.values()))
+                await send_letters(self._context, settings, origin, list(letters.values()))
             finally:
                 claim.release()
+            if queue.settings.dead_letter_topic != settings.dead_letter_topic:
+                return  # nobody would look for these letters in the former topic, so the jobs get new ones (S37)
             for offset, letter in letters.items():
                 if letter.number is not None and self._core.is_unfinished(offset):
                     self._book.add(letter.number, offset, has_copy=letter.has_copy)

@@ -126,7 +126,7 @@ class NeedsOfQueues:
         group = shard.core.shares.groups.get(call.group_id)
         topic = node.image.topics.get(call.topic_id)
         searches = {}
-        if group is not None and topic is not None and any(state.dead_count for state in _states_of(group)):
+        if group is not None and topic is not None and _may_have_letters(group):
             deadline_s = node.loop.time() + SEARCH_S
             for index in range(len(topic.partitions)):
                 partition = SharedPartition(topic.topic_id, index)
@@ -137,7 +137,9 @@ class NeedsOfQueues:
         self._searches.setdefault(group, {}).update(searches)
         if any(search.letter is not None for search in searches.values()):
             return True
-        if not all(search.is_at_end for search in searches.values()):
+        # Jobs that only wait for their letters must not tie the queue to a topic that is offline.
+        has_dead_jobs = any(state.dead_count for state in _states_of(group))
+        if has_dead_jobs and not all(search.is_at_end for search in searches.values()):
             raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "that topic is offline, or is still being searched")
         return False
 
@@ -190,6 +192,11 @@ def _states_of(group: "ShareGroup") -> Iterator[ShareState]:
     return (state for of_topic in group.states.values() for state in of_topic.values())
 
 
+def _may_have_letters(group: "ShareGroup") -> bool:
+    """Whether letters wait, or may be written already for jobs that the stored state still has as dying."""
+    return any(state.dead_count or state.dying_count for state in _states_of(group))
+
+
 def _needed_jobs(group: "ShareGroup", asked: dict[UUID, list[int]]) -> Iterator[tuple[SharedPartition, int, Reason]]:
     for topic_id in group.states.keys() & asked.keys():
         for index in asked[topic_id]:
@@ -210,7 +217,7 @@ def _letter_partitions(
     topic_id = context.node.image.topic_ids.get(name)
     if topic_id is None or topic_id not in asked:
         return []
-    if not any(state.dead_count or state.dying_count for state in _states_of(group)):
+    if not _may_have_letters(group):
         return []
     return [SharedPartition(topic_id, index) for index in asked[topic_id]]
 

@@ -1,12 +1,15 @@
 """Whole nodes with a short default retention, as an operator and the queues' workers see them (S37)."""
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 from unittest.mock import patch
 
 import pytest
 
+from broker.shares import letter_writer
 from broker.shares.retention import needs
+from metadata.group_configs import DEAD_LETTER_TOPIC
 from tests.simulation.everything.cluster import ONE_REPLICA, WholeCluster
 from tests.simulation.harness.machines.cluster import simulated_cluster
 from tests.simulation.queues.expiring import RETENTION_S, SHORT_RETENTION, SimulatedWorld, as_client
@@ -182,6 +185,35 @@ async def test_s37_a_queue_keeps_its_dead_letter_topic_while_letters_wait_there(
     await fail_and_refuse("dlq.new", [f"-d {name}"])
     await site.run("topic trim dlq.new -o end -y")  # a letter that is gone holds nothing up
     await site.run(f"group config q -y -d {name}")
+
+
+async def change_topic_during_a_write(site, is_written):
+    await site.run("topic create dlq.new -p 1 -c errors.deadletterqueue.group.enable=true")
+    await site.create("jobs", 1)
+    send_letters = letter_writer.send_letters
+    may_go_on = asyncio.Event()
+
+    async def send_slowly(*arguments):
+        if not is_written:
+            await may_go_on.wait()
+        await send_letters(*arguments)
+        await may_go_on.wait()
+
+    with patch.object(letter_writer, "send_letters", send_slowly):
+        await site.work("q", "reject")
+        await site.wait(1)
+        finished = await site.cluster.kraft("group", "config", "q", "-y", "-c", f"{DEAD_LETTER_TOPIC}=dlq.new")
+        assert ("dead letters of queue q wait in dlq.q" in str(finished)) == is_written
+        assert (finished.exit_code != 0) == is_written
+        may_go_on.set()
+        await site.wait(1)
+    await site.run("group retry q")
+    await site.work("q", "accept")
+
+
+@pytest.mark.parametrize("is_written", [False, True], ids=["before it is written", "before the state has it"])
+def test_s37_a_letter_that_is_under_way_during_a_change_of_its_topic_can_be_retried(is_written):
+    scenario()(change_topic_during_a_write)(is_written)
 
 
 @pytest.mark.ci
