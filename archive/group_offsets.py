@@ -52,6 +52,9 @@ class QueuePosition(Struct, frozen=True, kw_only=True, omit_defaults=True):
     unfinished: tuple[UnfinishedJobs, ...] = ()
     dead_count: int = 0
     waiting_letters: tuple[tuple[int, int, int], ...] = ()
+    cancelled_count: int = 0
+    cancels: tuple[tuple[int, str], ...] = ()
+    """Only the cancels that the queue has yet to carry out."""
 
     @property
     def start_offset(self) -> int:

@@ -43,7 +43,7 @@ async def position_fields(request: DeleteTopicRequest, image: Image, calls: Brok
 
 
 def _size(offset: GroupOffset) -> int:
-    return 1 if offset.queue is None else 2 + len(offset.queue.unfinished)
+    return 1 if offset.queue is None else 2 + len(offset.queue.unfinished) + len(offset.queue.cancels)
 
 
 def _position(offset: GroupOffset) -> object:
@@ -55,5 +55,7 @@ def _position(offset: GroupOffset) -> object:
         unfinished=queue.unfinished,
         dead_count=queue.dead_count,
         waiting_letters=() if queue.letters is None else queue.letters.waiting,
+        cancelled_count=queue.cancelled_count,
+        cancels=tuple((at, kind) for at, kind in queue.cancels if at >= queue.next_offset or kind == "requested"),
     )
     return msgspec.to_builtins(position)

@@ -97,5 +97,16 @@ def _moved(backed_up: GroupOffset, position: int | QueuePosition) -> GroupOffset
             dead_count=position.dead_count,
             letters=queue.letters and SealedLetters(queue.letters.seal_key, position.waiting_letters),
         )
+    queue = _with_cancels(queue, position)
     start = queue.unfinished[0].first_offset if queue.unfinished else queue.next_offset
     return GroupOffset(backed_up.topic, backed_up.partition, start, queue=queue)
+
+
+def _with_cancels(queue: QueueCopy, position: QueuePosition) -> QueueCopy:
+    """Add the cancels since the backup, without which their jobs would run (Q2)."""
+    cancels = dict(queue.cancels)
+    for offset, kind in position.cancels:
+        # Only a job that the restored queue has reached can be running.
+        cancels[offset] = "finished" if kind == "requested" and offset >= queue.next_offset else kind
+    cancelled_count = max(queue.cancelled_count, position.cancelled_count)
+    return replace(queue, cancels=tuple(sorted(cancels.items())), cancelled_count=cancelled_count)

@@ -7,6 +7,7 @@ from structlog.testing import capture_logs
 
 from archive.group_offsets import GroupOffset, QueueCopy, QueuePosition, UnfinishedJobs
 from cli.backups.deleted_positions import _moved
+from kraft_log.core.queues.ref_texts import written_ref
 from tests.cli.backups.queues import Q, acknowledge, acquire
 from tests.cli.backups.sites import records
 from tests.waiting import until
@@ -65,6 +66,24 @@ async def test_groups_and_queues_resume_where_they_were_at_the_deletion(source, 
         assert (await source.http("GET", f"/consumer-groups/{group}/lags/t/partitions/0"))["current_offset"] == offset
     await kraft(source, "group", "retry", "q")
     assert sorted(await acquire(source, timeout=30_000)) == [(0, 1), (1, 2), (3, 1), (5, 1)]
+
+
+@pytest.mark.ci
+async def test_q2_a_job_that_was_cancelled_after_the_backup_does_not_run(source, kraft, folder, tmp_path, monkeypatch):
+    monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
+    log = tmp_path / "deleted.log"
+    await source.create("t")
+    await source.write(records(*[b"job"] * 4))
+    await source.http("PUT", Q, json={"topics": ["t"]})
+    await kraft(source, "backup", folder)
+    await acquire(source, max_records=1, timeout=30_000)
+    for offset, result in (0, "requested"), (2, "cancelled"):
+        body = {"ref": written_ref("t", 0, offset, b"job")}
+        assert (await source.http("POST", f"{Q}/jobs:cancel-ref", json=body))["result"] == result
+    await delete(source, log)
+    await source.node.shares.coordinator.watch()  # it ends the lock in the deleted topic
+    await kraft(source, "restore", folder, "--topics", "t", "--audit-log", log)
+    assert sorted(await acquire(source, timeout=30_000)) == [(1, 1), (3, 1)]
 
 
 @pytest.mark.parametrize(("lowest_offset", "start"), [(7, 7), (3, 2)])
