@@ -281,20 +281,21 @@ def queue_restores(
     for index, (position, end) in enumerate(kept):
         if (queue := position.queue) is None:
             return
+        ranges = [
+            msgspec.structs.asdict(jobs) | {"count": min(jobs.count, end - jobs.first_offset)}
+            for jobs in queue.unfinished
+            if jobs.first_offset < end
+        ]
         partition = msgspec.structs.asdict(queue) | {
             "topic_name": position.topic,
             "partition_id": position.partition,
             "next_offset": min(queue.next_offset, end),
-            "unfinished": [
-                msgspec.structs.asdict(jobs) | {"count": min(jobs.count, end - jobs.first_offset)}
-                for jobs in queue.unfinished
-                if jobs.first_offset < end
-            ],
+            "unfinished": ranges,
         }
         del partition["has_presets"], partition["has_preset_delays"], partition["letters"]
         del partition["cancels"], partition["cancelled_count"]
-        if len(partition["unfinished"]) > PLAIN_RANGES_MAX:
-            ranges = partition.pop("unfinished")
+        if len(ranges) > PLAIN_RANGES_MAX:
+            del partition["unfinished"]
             partition["compact_unfinished"] = [" ".join(map(str, jobs.values())) for jobs in ranges]
         if queue.cancels or queue.cancelled_count:
             cancels = [cancel for cancel in queue.cancels if cancel[0] < end]

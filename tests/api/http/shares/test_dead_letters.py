@@ -14,7 +14,7 @@ from broker.replication.replica import ACKS_ALL
 from broker.shares import dead_letters, letter_writer
 from broker.shares.calls import OpenShare
 from broker.shares.letter_book import LetterBook
-from cli.backups.state_restore import _queue_restores
+from cli.backups.state_restore import queue_restores
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
@@ -203,7 +203,7 @@ async def test_letters_outlive_a_seek_forward_and_a_backup_but_not_a_seek_before
     await nodes("POST", f"{queue.path}/offsets:reset", json={"to": "earliest"})
     assert outcome(await retry(queue)) == (0, {}, 0)
     assert (await nodes("DELETE", queue.path)).status == 204
-    (call,) = _queue_restores(queue.name, [(copy, 2)])
+    (call,) = queue_restores(queue.name, [(copy, 2)])
     assert (await nodes("POST", call.target, json=json.loads(call.body))).status == 204
     assert outcome(await retry(queue)) == (1, {}, 0)
     assert deliveries(await queue.acquire()) == [("a", 1), ("b", 1)]
@@ -304,7 +304,7 @@ async def test_q6_a_client_that_may_only_describe_a_group_gets_no_key_and_its_ba
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
             assert (await api("DELETE", queue.path)).status == 204
-        (call,) = _queue_restores(queue.name, [(entry, 1)])
+        (call,) = queue_restores(queue.name, [(entry, 1)])
         assert (await api("POST", call.target, json=json.loads(call.body))).status == 204
         assert outcome(await retry(queue, node=1)) == (0, {0: "it has no seal"}, 1)
         assert outcome(await retry(queue, 0, node=1)) == (1, {}, 0)

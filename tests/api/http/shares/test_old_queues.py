@@ -16,7 +16,7 @@ from broker.groups.share.group import ShareGroup
 from broker.shares import dead_letters, state_writer
 from broker.shares import queue as queue_module
 from broker.shares.next_write import NextWrite
-from cli.backups.state_restore import _queue_restores
+from cli.backups.state_restore import queue_restores
 from tests.api.http.harness.queues import HttpQueue
 from tests.api.http.harness.real_groups import group_cluster
 from wire.record_batch import iterate_batches
@@ -97,7 +97,7 @@ async def test_delayed_jobs_survive_a_restart_and_a_checkpoint(api, monkeypatch)
     assert node_of(queue).shares.coordinator.group(queue.name)._chains
     (copy,) = (await list_coordinated_offsets(node_of(queue).groups, ListAllOffsets())).offsets[queue.name]
     assert (await api("DELETE", queue.path)).status == 204
-    (call,) = _queue_restores(queue.name, [(copy, 240)])
+    (call,) = queue_restores(queue.name, [(copy, 240)])
     assert (await api("POST", call.target, json=json.loads(call.body))).status == 204
     await restart(queue)
     await queue.described(lag=120, delayed_count=120)
