@@ -6,6 +6,7 @@ A record can run nothing but a function that `@task` has declared. It can't even
 module runs that module's code.
 """
 
+import inspect
 import logging
 import os
 import socket
@@ -16,6 +17,7 @@ from importlib import import_module  # noqa: TID251 - for the user's modules
 from traceback import format_exception
 
 import django
+from asgiref.sync import async_to_sync
 from django.apps import apps
 from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus, task_backends
 from django.tasks.base import TaskError
@@ -36,6 +38,7 @@ from kraft_log.core.queues.handlers import (
     signature_of,
 )
 from kraft_log.core.tasks.task_calls import bind_arguments, call_task, resolve_call
+from kraft_log.core.tasks.task_loop import until_cancelled
 from kraft_log.django_tasks import KraftBackend, TaskCall, configured_imports, declared_task
 from kraft_log.errors import Reject, Retry
 from kraft_log.records import Job
@@ -59,7 +62,7 @@ def _run(job: Job) -> None:
         if job.is_last_delivery or isinstance(error, Reject):
             _django_log.exception("Task given up: %s (%s)", escaped(str(error)), job_name(job))
         raise
-    call_task(job, lambda: _attempt(running, is_last=job.is_last_delivery))
+    call_task(job, lambda: _attempt(running, job))
 
 
 def _find_task(call: TaskCall) -> tuple[TaskCall, Task]:
@@ -91,21 +94,24 @@ def _running_result(job: Job, call: TaskCall, task: Task) -> TaskResult:
     )
 
 
-def _attempt(running: TaskResult, *, is_last: bool) -> None:
+def _attempt(running: TaskResult, job: Job) -> None:
     """Call the task between its two signals. A receiver that raises is logged, and does not make the task run again."""
     sender = type(running.task.get_backend())
     task_started.send_robust(sender, task_result=running)
     context = [TaskContext(task_result=running)] if running.task.takes_context else []
     try:
-        value = running.task.call(*context, *running.args, **running.kwargs)
+        if inspect.iscoroutinefunction(running.task.func):
+            value = async_to_sync(until_cancelled)(job, running.task.acall(*context, *running.args, **running.kwargs))
+        else:
+            value = running.task.call(*context, *running.args, **running.kwargs)
     except BaseException as error:
         path = f"{type(error).__module__}.{type(error).__qualname__}"
         trace = "".join(format_exception(error))
         errors = [TaskError(exception_class_path=path, traceback=trace)]
         # Django logs FAILED as an error. READY is its status for a task that is to run again.
         cause = deciding_error(error)
-        is_retried = isinstance(cause, Retry) and not (is_last and cause.uses_delivery)
-        runs_again = is_retried or spares_delivery(cause)
+        is_retried = isinstance(cause, Retry) and not (job.is_last_delivery and cause.uses_delivery)
+        runs_again = (is_retried or spares_delivery(cause)) and not job.is_cancelled
         status = TaskResultStatus.READY if runs_again else TaskResultStatus.FAILED
         failed = replace(running, status=status, finished_at=timezone.now(), errors=errors)
         task_finished.send_robust(sender, task_result=failed)

@@ -120,23 +120,37 @@ CANCELS = """
 import asyncio, datetime, django
 django.setup()
 from django.utils import timezone
-from reports import report
+from reports import endless, report
 
 backend = report.get_backend()
 later = report.using(run_after=timezone.now() + datetime.timedelta(hours=1))
 for result in report.enqueue(), asyncio.run(later.aenqueue()):
     ref = result.ref
     print(result.status, backend.state(ref).state, asyncio.run(backend.acancel(ref)), backend.state(ref).state)
+open("ref", "w").write(endless.enqueue().ref)
+"""
+ENDLESS = """
+import asyncio
+from django.tasks import task
+@task
+def report(): pass
+@task
+async def endless():
+    print(await endless.get_backend().acancel(open("ref").read()))
+    await asyncio.Event().wait()
 """
 
 
 def test_a_task_is_followed_and_cancelled_by_its_reference(python, tmp_path):
-    write(tmp_path, FILES | {"settings.py": FILES["settings.py"] + "OPTIONS['group'] = 'shop'"})
+    write(tmp_path, FILES | {"settings.py": FILES["settings.py"] + "OPTIONS['group'] = 'shop'", "reports.py": ENDLESS})
     with cluster() as nodes, Client(nodes.http_servers) as kraft:
         kraft.create_topic("shop.default", partitions=1)
         setup = {"cwd": tmp_path, "KRAFT_BOOTSTRAP_SERVER": nodes.http_servers, "DJANGO_SETTINGS_MODULE": "settings"}
         lines = run(python, "-c", CANCELS, **setup).splitlines()
-    assert lines == ["READY waiting cancelled finished", "READY scheduled cancelled finished"]
+        assert lines == ["READY waiting cancelled finished", "READY scheduled cancelled finished"]
+        words = "work", "shop.default", "-g", "shop", "--drain", "--call", "kraft_log.django_worker:run"
+        assert "requested" in run(python.with_name("kraft"), *words, **setup)
+        assert kraft.api.get_share_group("shop")["cancelled_count"] == 2
 
 
 @pytest.mark.regression

@@ -5,14 +5,32 @@ import contextlib
 import inspect
 import threading
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import Final, TypeVar
 
 from kraft_log._mutex import new_mutex, start_safely
-from kraft_log.core.queues.handlers import JobOutcome, await_function
+from kraft_log.core.queues.handlers import await_function
 from kraft_log.records import Job
 
 POLL_INTERVAL_S: Final = 0.1
 """How often a coroutine's job is checked for a cancel. The worker sees only the thread that waits for the coroutine."""
+
+T = TypeVar("T")
+
+
+async def until_cancelled(job: Job, rest: Awaitable[T]) -> T:
+    """Await the rest of a job for which a worker's thread waits, and cancel it if the job is cancelled."""
+    loop = asyncio.get_running_loop()
+    task = asyncio.current_task()
+    assert task is not None
+
+    def watch() -> None:
+        if job.is_cancelled:
+            task.cancel()
+        elif not task.done():
+            loop.call_later(POLL_INTERVAL_S, watch)
+
+    loop.call_later(POLL_INTERVAL_S, watch)
+    return await rest
 
 
 class TaskLoop:
@@ -36,22 +54,8 @@ class TaskLoop:
             loop = self._runner.get_loop()
             if self._thread.ident is None:
                 start_safely(self._thread)
-        return asyncio.run_coroutine_threadsafe(self._finish(result, job), loop).result()
-
-    async def _finish(self, rest: Awaitable[object], job: Job) -> JobOutcome:
-        """Await the rest of the job, and cancel it if the job is cancelled."""
-        loop = asyncio.get_running_loop()
-        task = asyncio.current_task()
-        assert task is not None
-
-        def watch() -> None:
-            if job.is_cancelled:
-                task.cancel()
-            elif not task.done():
-                loop.call_later(POLL_INTERVAL_S, watch)
-
-        loop.call_later(POLL_INTERVAL_S, watch)
-        return await await_function(rest, job, self._closed.is_set)
+        rest = until_cancelled(job, await_function(result, job, self._closed.is_set))
+        return asyncio.run_coroutine_threadsafe(rest, loop).result()
 
     def close(self) -> None:
         """Cancel what the tasks have left running, and close the loop."""
