@@ -22,8 +22,8 @@ from typing import Final, NamedTuple
 
 from msgspec import structs
 
+from broker.groups.share.cancels import Cancels
 from broker.groups.share.state import CancelKind, RecordState, ShareState, StoredRange, Verdict
-from broker.shares.cancels import Cancels
 from broker.shares.deliveries import Deliveries, DeliveryTotals, Outcome
 from broker.shares.key_order import KeyOrder
 from broker.shares.limits import Backlog, Limits

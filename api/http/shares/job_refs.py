@@ -18,7 +18,7 @@ from api.http.protocol.answers import Answer
 from api.http.protocol.errors import NOT_FOUND, TOPIC_NOT_FOUND, ApiError, bad_request
 from api.http.protocol.group_errors import NOT_CANCELLABLE, share_errors
 from api.http.protocol.query import Query
-from api.http.routing.consequences import NO_CONSEQUENCES
+from api.http.routing.consequences import always, loss_now
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.routing.paths import topic_by_name_soon
@@ -109,7 +109,7 @@ async def get_state(received: GroupRequest, query: RefQuery) -> JobStateData:
     "cancelKraftShareGroupRef",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
-    consequences=NO_CONSEQUENCES,
+    consequences=always(loss_now("The job will not run again, and leaves no dead letter that you could retry.")),
     via=at_queue_coordinator,
     example={"ref": EXAMPLE_REF},
     path_values=A_SHARE_GROUP,

@@ -6,9 +6,9 @@ alone, so a repeated request can't skip the job's next delay (P4). No lock is to
 
 from typing import Final
 
+from broker.groups.share.cancels import AHEAD_MAX
 from broker.shares.admin.letter_review import JobReader
 from broker.shares.calls import CancelJob, CancelKey, KeyCancellation, RunJobsNow
-from broker.shares.cancels import AHEAD_MAX
 from broker.shares.dead_letters import CANCELLED_BY, REASON_LENGTH_MAX
 from broker.shares.offset_runs import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, REJECTED
 from broker.shares.partition import SharePartition

@@ -8,9 +8,9 @@ from unittest.mock import patch
 from msgspec import structs
 
 from broker.errors import OutcomeUnknownError
+from broker.groups.share.cancels import Cancels
 from broker.groups.share.state import RecordState, ShareState, Verdict
 from broker.shares import context, letter_writer, queue
-from broker.shares.cancels import Cancels
 from broker.shares.job_log import JobLog
 from broker.shares.key_order import KeyOrder
 from broker.shares.partition import Form, SharePartition

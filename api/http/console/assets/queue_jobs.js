@@ -1,6 +1,7 @@
 // The single jobs of a queue: those that it has reached, the state of any one record, and an operator's actions on them.
 
 import { pageAddress, recordAddress } from "./addresses.js";
+import { changeOf } from "./consequences.js";
 import { decode } from "./decoders.js";
 import { openForm } from "./dialog.js";
 import { badge, element, pane, select, show, update } from "./elements.js";
@@ -298,13 +299,12 @@ function runAllNow(group) {
 }
 
 function cancelRef(group, ref) {
-  const effect = "The job is finished without a dead letter, so you can't retry it. A running job is asked to end.";
   return openForm({
     title: "Cancel the job",
     action: "Cancel it",
     dismissal: "Keep it",
     isDangerous: true,
-    fields: element("p", {}, effect),
+    changes: () => [changeOf("cancelKraftShareGroupRef", { group }, { ref })],
     async submit() {
       const { result } = await call("cancelKraftShareGroupRef", { group }, { body: { ref } });
       if (result === "requested") return "The job is running. Its worker is asked to end it.";

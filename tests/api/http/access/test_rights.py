@@ -22,7 +22,7 @@ from metadata.requests import AlterUserRequest
 from tests.api.http.harness.instance_client import NumberedClient, reload_coordinator
 from tests.api.http.harness.open_transactions import Transactions
 from tests.api.http.harness.real_groups import C, group_cluster
-from tests.api.http.harness.route_requests import Names, body_of, name_of, path_of
+from tests.api.http.harness.route_requests import Names, body_of, name_of, path_of, ref_of
 from tests.api.kafka.harness.rights import CLOSED, allow, deny, set_acls
 from tests.waiting import until
 
@@ -128,6 +128,8 @@ class World:
             lock = ReceiptLock(SharedPartition(self.node.image.topic_ids[NAMES.topic], 0), (0, 0))
             body = {"accept": [f"{receipt_prefix(names.group, lock)}0"]}
         params = {"timeout": "0"} if route.method == "GET" and route.path.endswith(("/records", ":stream")) else None
+        if route.path.endswith("/jobs:state"):
+            params = {"ref": ref_of(names)}
         if route.path.endswith("/schedules:export"):
             return await self._exported_topics(user, node)
         return await self.api(route.method, path_of(route, names), json=body, headers=user, params=params, node=node)

@@ -36,6 +36,10 @@ def path_of(route: Route, names: Names) -> str:
     return re.sub(r"\{(\w+)\}", lambda part: known.get(part[1], "0"), route.path)
 
 
+def ref_of(names: Names) -> str:
+    return f"{names.topic}:0:0:{'0' * 16}"
+
+
 def body_of(route: Route, names: Names) -> Any:
     """The smallest body that names the topic; None if the route's needs are not about its body."""
     if any(need.named_in is NamedIn.OFFSETS for need in route.needs):
@@ -65,6 +69,8 @@ def _value(name: str, kind: inspect.Type, names: Names) -> Any:
             return kind.values[0]
         case inspect.StrType() if name in ("group_id", "key", "seal"):
             return names.group
+        case inspect.StrType() if name == "ref":
+            return ref_of(names)
         case inspect.StrType() if name == "name":
             return "consumer.session.timeout.ms"
         case inspect.StrType():

@@ -206,6 +206,10 @@ REQUESTS = {name: Request(*row) for name, row in {
         "POST /share-groups/mails/dead-letters:retry", {"discard": True}, "can no longer be retried",
         "group retry mails --discard",
     ),
+    "cancelKraftShareGroupRef": (
+        "POST /share-groups/mails/jobs:cancel-ref", {"ref": "jobs:0:0:5f1c09a2be37d846"}, "leaves no dead letter",
+        "group cancel mails --ref jobs:0:0:5f1c09a2be37d846",
+    ),
     "restoreKraftShareGroupOffsets": ("POST /share-groups/mails/offsets:restore", None, "never run"),
     "restoreKraftNamedShareGroup": ("POST /share-groups:restore", None, "never run"),
     "resetKraftShareGroupOffsets": (

@@ -162,7 +162,10 @@ async def test_a_reference_never_names_the_job_of_a_recreated_topic(nodes):
 async def test_q2_cancels_ahead_of_a_paused_queue_are_bounded_and_outlast_its_leader(nodes, capfd, monkeypatch):
     monkeypatch.setattr(job_actions, "AHEAD_MAX", 2)
     queue, refs = await declared(nodes, "a", "by reference", "by offset", "d", replicas=2, share_paused="true")
-    assert await run_command(nodes, capfd, "group", "cancel", queue.name, "--ref", refs[1]) == (0, "Cancelled the job.")
+    assert await run_command(nodes, capfd, "group", "cancel", queue.name, "--ref", refs[1], "-y") == (
+        0,
+        "Cancelled the job.",
+    )
     assert "when the queue reaches it" in (await run_command(nodes, capfd, "group", "cancel", queue.name, "-o", 2))[1]
     assert "409: the job can't be cancelled: its partition has 2 cancelled jobs" in await cancel(queue, refs[3])
     await hand_over(queue, capfd)
