@@ -59,7 +59,7 @@ async def schedule(queue, text, **fields):
 async def hand_over(queue, capfd):
     former = queue.api.cluster.leader(queue.topic).node
     successor_id = next(one for one in queue.topic.partitions[0].replicas if one != former.broker_id)
-    words = "partition", "transfer-leader", f"{queue.name}-0", "--to", successor_id
+    words = "partition", "transfer-leader", f"{queue.name}-0", "--to", successor_id, "--keep"
     assert (await run_command(queue.api, capfd, *words))[0] == 0
     await until(lambda: queue.api.cluster.leader(queue.topic).node is not former)
 
