@@ -1,5 +1,6 @@
 """`kraft group`: list, describe and configure groups."""
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
@@ -152,7 +153,7 @@ _OFFSET_COLUMNS: Final[Columns[ConsumerLagData]] = (
     Column("PARTITION", lambda row: row["partition_id"]),
     Column("CURRENT-OFFSET", lambda row: row["current_offset"]),
     Column("LOG-END-OFFSET", lambda row: row["log_end_offset"]),
-    Column("LAG", lambda row: row["lag"]),
+    Column("LAG", lambda row: f">={row['lag']}" if row["lag"] and row.get("is_lower_bound") else row["lag"]),
     Column("OLDEST", lambda row: age(row.get("oldest_age_ms"))),
     Column("STALLED", lambda row: age(row.get("stalled_ms"))),
     Column("CONSUMER-ID", lambda row: row["consumer_id"], spare=1),
@@ -237,8 +238,8 @@ def describe(*, names: tuple[str, ...], members: bool, state: bool, as_kafka: bo
 
     CURRENT-OFFSET is the next offset to read. LAG counts the offsets from there on, and is 0 if none of them has a
     readable record. OLDEST is the age of the first unread record, and STALLED is how long the committed offset has
-    stood still while records waited. "-" means unknown, as for the LAG of a partition without a committed offset. If a
-    partition's leader does not respond, the command names it and exits with 5.
+    stood still while records waited. Without a commit, LAG counts from where the consumer began. "-" means unknown, and
+    ">=" at least. If a partition's leader does not respond, the command names it and exits with 5.
 
     For a share group (a queue), the table counts jobs. LAG counts the unfinished jobs, and OLDEST is the age of the
     first of them. LONGEST-RUN is how long the oldest running job has run, which reveals a stuck job. DEAD counts the
@@ -284,7 +285,7 @@ def _describe(
         if members:
             member_rows += own_members
         elif lags is not None:
-            offsets += lags
+            offsets += _as_kafka(lags) if as_kafka else lags
         else:
             queues += _describe_queue(invocation, name, shares[name])
     if not members:
@@ -313,6 +314,12 @@ def _describe(
     check_complete(unanswered)
 
 
+def _as_kafka(rows: Sequence[ConsumerLagData]) -> list[ConsumerLagData]:
+    """Return the rows of Kafka's tool. Without a commit it has no lag, and a row only if a member has the partition."""
+    shown = (row for row in rows if row["current_offset"] is not None or row["consumer_id"] is not None)
+    return [{**row, "lag": None} if row["current_offset"] is None else row for row in shown]
+
+
 def _name_stuck(invocation: Invocation, rows: Sequence[ConsumerLagData]) -> None:
     stuck = [row for row in rows if row.get("stuck_offset") is not None]
     for row in stuck[:STUCK_NAMED_MAX]:
@@ -320,6 +327,10 @@ def _name_stuck(invocation: Invocation, rows: Sequence[ConsumerLagData]) -> None
         invocation.notice(f"Group '{name}' is stuck in {name_of(row)} at offset {row['stuck_offset']}.")
     if more_count := len(stuck[STUCK_NAMED_MAX:]):
         invocation.notice(f"--format json has the stuck_offset of {count(more_count, 'more partition')}.")
+    unattended = Counter(row["consumer_group_id"] for row in rows if row.get("is_unattended"))
+    for name, partitions_count in unattended.items():
+        where = count(partitions_count, "partition")
+        invocation.notice(f"Group '{printable(name)}' has no consumers any more, and records wait in {where}.")
 
 
 def _explain_missing_rows(

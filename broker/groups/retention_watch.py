@@ -28,9 +28,10 @@ from runtime.background.backoff import Backoff, wait_for_event
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping
 
     from broker.calls.broker_calls import BrokerCalls
+    from broker.groups.group import Group
     from broker.groups.host import GroupHost
     from broker.groups.offsets import CommittedOffset
     from broker.node_context import NodeContext
@@ -142,11 +143,14 @@ class _Tally:
 class OvertakenGroups:
     """Counts the records that were removed before the groups of this broker had committed them.
 
-    Long-idle groups are left out, because tools and tests leave groups behind that retention overtakes for ever.
+    The topics that a group has left do not count, because retention overtakes it there for ever.
     """
 
-    def __init__(self, node: NodeContext, groups: GroupHost, calls: BrokerCalls) -> None:
+    def __init__(
+        self, node: NodeContext, groups: GroupHost, calls: BrokerCalls, has_left: Callable[[Group, str], bool]
+    ) -> None:
         self._node = node
+        self._has_left = has_left
         self._groups = groups
         self._tallies: dict[tuple[str, UUID], _Tally] = {}
         """The tallies by group id and topic id. The latest loss comes last."""
@@ -160,13 +164,12 @@ class OvertakenGroups:
         for start in call.starts:
             by_topic.setdefault(start.topic_id, []).append(start)
         shards = self._groups.loaded_shards()
-        wall_ms = self._node.clock.wall_ms()
         for topic_id, starts in by_topic.items():
             if (topic := self._node.image.topics.get(topic_id)) is None:
                 continue
             for shard in shards:
                 for group_id in shard.offsets.groups_of(topic.name):
-                    if (group := shard.groups.get(group_id)) is not None and not group.is_long_idle(wall_ms):
+                    if (group := shard.groups.get(group_id)) is not None and not self._has_left(group, topic.name):
                         self._count(group_id, topic, group.offsets.by_topic.get(topic.name, {}), starts)
                     await pace.pause_if_due()
             await pace.pause_if_due()
@@ -220,13 +223,18 @@ class OvertakenGroups:
         return notices
 
     def _topic_in_use(self, group_id: str, topic_id: UUID) -> Topic | None:
-        """Return the topic if the group still has offsets in it, and otherwise forget their tally.
+        """Return the topic if the group still has offsets in it and has not left it, and otherwise forget their tally.
 
         Raises RefusedError if this broker does not coordinate the group.
         """
         group = self._groups.shard(group_id).groups.get(group_id)
         topic = self._node.image.topics.get(topic_id)
-        if group is not None and topic is not None and topic.name in group.offsets.by_topic:
+        if (
+            group is not None
+            and topic is not None
+            and topic.name in group.offsets.by_topic
+            and not self._has_left(group, topic.name)
+        ):
             return topic
         self._tallies.pop((group_id, topic_id), None)
         return None

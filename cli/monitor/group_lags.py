@@ -19,11 +19,14 @@ WINDOW_S: Final = 30.0
 
 
 class GroupTimes(NamedTuple):
-    """The greatest lag in time of a consumer group's partitions, and how many are stuck. None means unknown."""
+    """The greatest lag in time of a consumer group's partitions, and how many are overdue. None means unknown."""
 
     oldest_age_ms: int | None = None
     stalled_ms: int | None = None
     stuck_count: int | None = None
+    unattended_count: int = 0
+    is_lower_bound: bool = False
+    """Whether more records may wait than the group's lag says."""
 
 
 class GroupLag(NamedTuple):
@@ -32,7 +35,7 @@ class GroupLag(NamedTuple):
     state: str
     members_count: int
     lag: int | None
-    """The group's total lag in records. None if it has not been read yet, or if the group has committed nothing."""
+    """The group's total lag in records. None if it has not been read yet, or is unknown."""
     growth_per_s: float | None
     """By how many records a second the lag has grown in the last 30 s. None until there are two readings."""
     behind_most: tuple[str, int] | None
@@ -80,7 +83,13 @@ class GroupLags:
         now_s = time.monotonic()
         known = self._summaries[name]
         self._asked_s[name] = now_s
-        self._times[name] = GroupTimes(found.get("oldest_age_ms"), found.get("stalled_ms"), found.get("stuck_count"))
+        self._times[name] = GroupTimes(
+            found.get("oldest_age_ms"),
+            found.get("stalled_ms"),
+            found.get("stuck_count"),
+            found.get("unattended_count", 0),
+            found.get("is_lower_bound", False),
+        )
         if found["max_lag"] is None or found["total_lag"] is None:
             known.clear()  # an earlier lag must not pass for the present one
             return
@@ -91,7 +100,11 @@ class GroupLags:
 
 
 def _urgency(group: GroupLag) -> tuple[bool, int, str]:
-    return bool(group.times.stuck_count), -1 if group.lag is None else group.lag, group.group_id
+    return (
+        bool(group.times.stuck_count or group.times.unattended_count),
+        -1 if group.lag is None else group.lag,
+        group.group_id,
+    )
 
 
 def _lag(known: Sequence[_Summary]) -> int:

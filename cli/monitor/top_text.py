@@ -79,6 +79,12 @@ def _percent(key: str) -> Callable[[Row], str]:
     return lambda row: "-" if row[key] is None else f"{row[key]:.0f}%"
 
 
+def _group_name(row: Row) -> str:
+    if row["stuck_count"]:
+        return f"{row['consumer_group_id']} (stuck)"
+    return f"{row['consumer_group_id']}{' (gone)' if row['unattended_count'] else ''}"
+
+
 def _behind_most(row: Row) -> str:
     return "" if row["max_lag_topic_name"] is None else f"{row['max_lag_topic_name']}-{row['max_lag_partition_id']}"
 
@@ -101,9 +107,9 @@ NODES: Final = (
     _Column("DISK FREE", _size("free_bytes")),
 )
 GROUPS: Final = (
-    _Column("GROUP", lambda row: row["consumer_group_id"] + " (stuck)" * bool(row["stuck_count"]), to_right=False),
+    _Column("GROUP", _group_name, to_right=False),
     _Column("MEMBERS", _number("members_count")),
-    _Column("LAG", _number("lag")),
+    _Column("LAG", lambda row: ">=" * bool(row["lag"] and row["is_lower_bound"]) + _number_text(row["lag"])),
     _Column("CHANGE", _growth),
     _Column("OLDEST", lambda row: age(row["oldest_age_ms"])),
     _Column("STALLED", lambda row: age(row["stalled_ms"])),
@@ -241,7 +247,7 @@ def _coloured(line: str, row: Row | None) -> str:
     if row.get("node_id") is not None and row["state"] != "ready":
         return _styled(line, "red")
     is_growing = (row.get("lag_growth_per_s") or 0) >= STEADY_PER_S
-    return _styled(line, "yellow") if is_growing or row.get("stuck_count") else line
+    return _styled(line, "yellow") if is_growing or row.get("stuck_count") or row.get("unattended_count") else line
 
 
 def _styled(text: str, colour: str) -> str:

@@ -1,9 +1,9 @@
 """The routes for a group's lag, which compares each partition's committed offset with its high watermark.
 
-The lag is the number of offsets from the committed offset to the high watermark, and at least 0. It is null if nothing
-is committed or the leader does not answer, and 0 if those offsets have no readable record. The lag in time comes from
-`broker/groups/lag/`. The routes cover the partitions that have a committed offset or that a member reads, except in
-deleted topics. The lag of a share group is the number of its unfinished records.
+The lag is the number of offsets from the committed offset to the high watermark, and 0 if those offsets have no
+readable record. Without a commit it counts from where the consumer has begun. An unknown lag is null, and never 0. That
+start, the lag in time and the list of a group's partitions come from `broker/groups/lag/`. The lag of a share group is
+the number of its unfinished records.
 """
 
 import asyncio
@@ -30,7 +30,8 @@ from api.http.routing.path_templates import GROUP
 from api.http.routing.resources import Links
 from api.http.topics.partition_states import StateQuery, States, partition_states
 from broker.groups.group import Group, GroupMember, GroupType
-from broker.groups.lag.standstill import Standstill, TimeLag
+from broker.groups.lag.standstill import OffsetLag, Standstill, TimeLag, offset_lag, total_lag
+from broker.groups.lag.watched_group import committed_offset
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.steps import Pace, gather, keep, sort
 from metadata.access.acls import ResourceType
@@ -59,10 +60,13 @@ class ConsumerLagData(Resource, tag="KafkaConsumerLag"):
     log_end_offset: int | None
     """The offset after the last record that consumers can read. Null if the partition's leader does not respond."""
     lag: int | None
-    """The number of offsets from `current_offset` to `log_end_offset`. Null if either is unknown.
+    """The number of offsets from `current_offset` to `log_end_offset`, or null if it is unknown.
 
-    It is 0 if none of these offsets has a readable record, as when only the marker of a transaction is left.
+    Without a commit, it counts from where the consumer has begun. It is 0 if none of these offsets has a readable
+    record, as when only the marker of a transaction is left.
     """
+    is_lower_bound: bool
+    """Whether more records may wait than `lag` says, because nothing is committed and the start is unknown."""
     oldest_age_ms: int | None
     """The age of the first unread record, by its timestamp. 0 if no record waits, and null if the age is unknown.
 
@@ -72,6 +76,8 @@ class ConsumerLagData(Resource, tag="KafkaConsumerLag"):
     """How long the committed offset has stood still while records waited. 0 if none waits, and null if unknown."""
     stuck_offset: int | None
     """The offset of the first unread record if the partition is stuck (`consumer.stuck.timeout.ms`), or else null."""
+    is_unattended: bool
+    """Whether records have waited for that timeout in a group that usually has members, and has none."""
     unanswered: list[str] | UnsetType = UNSET
     """What has not responded, as in a list. It is absent if nothing is missing, and in the entries of a list."""
 
@@ -93,16 +99,20 @@ class ConsumerGroupLagSummaryData(Resource, tag="KafkaConsumerGroupLagSummary"):
     max_lag_consumer: Relationship | None
     max_lag_partition: Relationship | None
     total_lag: int | None
-    """The sum of the lags of the partitions that have a committed offset. Null unless `unanswered` is empty."""
+    """The sum of the partitions' lags. Null unless `unanswered` is empty, and null instead of a 0 that may be false."""
+    is_lower_bound: bool
+    """Whether more records may wait than `total_lag` says."""
     oldest_age_ms: int | None
     """The greatest `oldest_age_ms` of the partitions. Null if it is unknown for one in which records may wait."""
     stalled_ms: int | None
     """The greatest `stalled_ms` of the partitions, and null under the same conditions."""
     stuck_count: int | None
     """How many partitions are known to be stuck. Null if the group is not checked."""
+    unattended_count: int
+    """How many partitions have `is_unattended`."""
     partitions_count: int
     unknown_count: int
-    """How many partitions have an unknown lag, because nothing is committed or their leader does not respond."""
+    """How many partitions have an unknown lag, or only a lower bound."""
     unanswered: list[str]
     """The partitions whose leader has not responded, such as `orders-2`. One of them may have a larger lag."""
     queue: QueueCounts | UnsetType = UNSET
@@ -122,29 +132,21 @@ class Lag(NamedTuple):
     standstill: Standstill | None = None
     time_lag: TimeLag = TimeLag()
     stuck_offset: int | None = None
+    is_unattended: bool = False
+    records: OffsetLag | None = None
+    """None if the leader has not responded."""
 
     @property
     def lag(self) -> int | None:
-        if self.view is not None:
-            return None if self.view.progress is None else self.view.progress.lag
-        if self.committed is None or self.high_watermark is None:
-            return None
-        return offset_lag(self.committed.offset, self.high_watermark, self.standstill)
+        return None if self.records is None else self.records.lag
 
     @property
-    def is_answered(self) -> bool:
-        return self.high_watermark is not None if self.view is None else self.view.progress is not None
-
-
-def offset_lag(committed: int, high_watermark: int, standstill: Standstill | None) -> int:
-    """Return the number of offsets behind a commit, or 0 if `standstill` shows that they have no readable record."""
-    if standstill is not None and standstill.has_read_all(committed, high_watermark):
-        return 0
-    return max(0, high_watermark - committed)
+    def is_lower_bound(self) -> bool:
+        return self.records is not None and self.records.is_lower_bound
 
 
 def _unanswered(lags: Iterable[Lag]) -> list[str]:
-    return [partition_name(*lag.partition) for lag in lags if not lag.is_answered]
+    return [partition_name(*lag.partition) for lag in lags if lag.records is None]
 
 
 async def lags_of(context: Context, group: Group, *, only: TopicPartition | None = None) -> list[Lag]:
@@ -152,7 +154,15 @@ async def lags_of(context: Context, group: Group, *, only: TopicPartition | None
     if group.type is GroupType.SHARE:
         views = await visible_views(context, group.group_id)
         return [
-            Lag(view.named, None, CommittedOffset(view.start_offset), None, view.end_offset, view)
+            Lag(
+                view.named,
+                None,
+                CommittedOffset(view.start_offset),
+                None,
+                view.end_offset,
+                records=None if view.progress is None else OffsetLag(view.progress.lag),
+                view=view,
+            )
             for view in views
             if view.is_started and only in (None, view.named)
         ]
@@ -161,7 +171,6 @@ async def lags_of(context: Context, group: Group, *, only: TopicPartition | None
     for member in list(group.members):
         readers.update(dict.fromkeys(group.assignment_of(member.member_id), member))
         await pace.pause_if_due()
-    committed = dict(group.offsets)
     image = context.node.image
     rights = client_rights()
 
@@ -171,30 +180,36 @@ async def lags_of(context: Context, group: Group, *, only: TopicPartition | None
         return exists and rights.may_see(ResourceType.TOPIC, partition.topic)
 
     watch = context.node.coordinators.standstill_watch
-    # The watch also has the partitions without a commit whose consumer has crashed or hangs.
-    watched = watch.standstills_of(group.group_id)
-    deserted = [partition for partition, standstill in watched.items() if standstill.attended_at_ms is not None]
-    known = {*committed, *readers, *deserted}
+    known = set(await pace.collect(watch.partitions_of(group)))
     partitions = await sort(await keep(is_listed, known if only is None else {only} & known))
-    states, standstills = await asyncio.gather(states_of(context, partitions), watch.refresh(group, partitions))
+    # These are read before the leaders are asked, so that no commit is newer than its high watermark.
+    committed = dict(group.offsets)
+    offsets = dict(await pace.collect((partition, committed_offset(group, partition)) for partition in partitions))
+    states, refreshed = await asyncio.gather(_states_of(context, partitions), watch.refresh([(group, partitions)]))
+    standstills = refreshed[group.group_id]
+    unattended = watch.unattended_partitions(group)
     found = []
     for partition in partitions:
         await pace.pause_if_due()
         state = states.get((partition.topic, partition.partition))
         start, end = (None, None) if state is None else (state.log_start_offset, state.high_watermark)
         lag = Lag(partition, readers.get(partition), committed.get(partition), start, end)
-        if end is not None and (standstill := standstills.get(partition)) is not None:
-            stuck_offset = standstill.unread_offset if watch.is_stuck(group.group_id, standstill) else None
-            lag = lag._replace(standstill=standstill, time_lag=watch.time_lag(standstill), stuck_offset=stuck_offset)
+        standstill = standstills.get(partition)
+        if end is not None:
+            lag = lag._replace(records=offset_lag(offsets[partition], end, standstill))
+        if end is not None and standstill is not None:
+            lag = lag._replace(
+                standstill=standstill,
+                time_lag=watch.time_lag(standstill),
+                stuck_offset=standstill.unread_offset if watch.is_stuck(group.group_id, standstill) else None,
+                is_unattended=partition in unattended,
+            )
         found.append(lag)
     return found
 
 
-async def states_of(context: Context, partitions: Iterable[TopicPartition], *, as_node: bool = False) -> States:
-    """Ask the leaders for the offsets and states of these partitions, with one request for each leader and topic.
-
-    Set `as_node` to ask in this node's name, and not with the rights of the current client.
-    """
+async def _states_of(context: Context, partitions: Iterable[TopicPartition]) -> States:
+    """Ask the leaders for the offsets and states of these partitions, with one request for each leader and topic."""
     image = context.node.image
     by_topic: dict[str, list[int]] = {}
     for name, partition in partitions:
@@ -203,7 +218,7 @@ async def states_of(context: Context, partitions: Iterable[TopicPartition], *, a
     async def ask(name: str, indexes: list[int]) -> States:
         if (topic := image.topic(name)) is None:
             return {}
-        state_query = StateQuery(f"/topics/{name}/partitions", topic_id=topic.topic_id, as_node=as_node)
+        state_query = StateQuery(f"/topics/{name}/partitions", topic_id=topic.topic_id)
         existing = [(topic, index) for index in indexes if 0 <= index < len(topic.partitions)]
         return await partition_states(context, existing, state_query, may_forward=True)
 
@@ -232,9 +247,11 @@ def _resource(links: Links, group_id: str, lag: Lag) -> ConsumerLagData:
         log_start_offset=lag.log_start_offset,
         log_end_offset=lag.high_watermark,
         lag=lag.lag,
+        is_lower_bound=lag.is_lower_bound,
         oldest_age_ms=lag.time_lag.oldest_age_ms,
         stalled_ms=lag.time_lag.stalled_ms,
         stuck_offset=lag.stuck_offset,
+        is_unattended=lag.is_unattended,
     )
 
 
@@ -242,7 +259,7 @@ def _resource(links: Links, group_id: str, lag: Lag) -> ConsumerLagData:
 async def list_lags(received: GroupRequest) -> ListReply[ConsumerLagDataList]:
     """List a group's lag on each partition.
 
-    The list has every partition that has a committed offset or that a member reads.
+    The list has every partition that has a committed offset, and all partitions of the members' topics.
     """
     links = Links(received.request)
     group = find_group(received)
@@ -283,7 +300,7 @@ async def get_lag_summary(received: GroupRequest) -> ConsumerGroupLagSummaryData
     path = group_path(group.group_id)
     found = await lags_of(received.context, group)
     known = [lag for lag in found if lag.lag is not None]
-    unanswered = _unanswered(found)
+    total = total_lag(lag.records for lag in found)
     worst = max(known, key=lambda lag: lag.lag or 0, default=None)
     member = None if worst is None else worst.member
     watch = received.context.node.coordinators.standstill_watch
@@ -304,15 +321,17 @@ async def get_lag_summary(received: GroupRequest) -> ConsumerGroupLagSummaryData
         max_lag_partition=None
         if worst is None
         else links.relationship("/topics/{}/partitions/{}".format(*worst.partition)),
-        total_lag=None if unanswered else sum(lag.lag or 0 for lag in known),
+        total_lag=None if total is None else total.lag,
+        is_lower_bound=total is not None and total.is_lower_bound,
         oldest_age_ms=time_lag.oldest_age_ms,
         stalled_ms=time_lag.stalled_ms,
         stuck_count=sum(lag.stuck_offset is not None for lag in found)
         if watch.standstills_of(group.group_id)
         else None,
+        unattended_count=sum(lag.is_unattended for lag in found),
         partitions_count=len(found),
-        unknown_count=len(found) - len(known),
-        unanswered=unanswered,
+        unknown_count=sum(lag.records is None or lag.is_lower_bound for lag in found),
+        unanswered=_unanswered(found),
     )
     if group.type is GroupType.SHARE:
         summary.queue = counts_of([lag.view for lag in found if lag.view], received.context.node.clock.wall_ms())

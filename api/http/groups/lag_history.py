@@ -1,9 +1,8 @@
-"""Measures the lag of each group that this node coordinates on each of its topics, and keeps the last hour of it.
+"""Keeps the last hour of the lag of each group that this node coordinates, on each of its topics.
 
-The history is in memory, so it begins again when a group gets another coordinator. Memory and work are bounded. Only
-the `SERIES_MAX` largest lags have a history. The time between two rounds of samples grows by one period for every
-`TOPICS_PER_PERIOD` topics, because the leaders are asked once for each topic. A queue's samples also have its
-rates of finished and failed jobs.
+The samples are the figures of the coordinator's last round (`broker/groups/lag/watch.py`), and for a queue those of its
+coordinator, with its rates of finished and failed jobs. The history is in memory, so it begins again when a group gets
+another coordinator. Only the `SERIES_MAX` largest lags have a history.
 """
 
 from __future__ import annotations
@@ -15,11 +14,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from aiohttp import web
 
-from api.http.groups.group_lags import offset_lag, states_of
 from api.http.groups.queue_counts import rates_of
-from broker.groups.offsets import TopicPartition
+from broker.groups.group import GroupType
+from broker.groups.lag.standstill import OffsetLag, total_lag
 from broker.shares.deliveries import JobRates
-from broker.steps import Pace, runs, sort
+from broker.steps import Pace, sort
 from broker.traffic_history import HOUR_MS
 from wire.errors import RefusedError
 
@@ -27,14 +26,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
     from api.http.routing.context import Context
-    from api.http.topics.partition_states import States
     from broker.groups.group import Group
+    from broker.groups.lag.standstill import Standstill
+    from broker.groups.offsets import TopicPartition
     from broker.shares.coordinator_driver import PartitionView
 
 PERIOD_MS: Final = 30_000
 SERIES_MAX: Final = 2_000
-TOPICS_PER_PERIOD: Final = 200
-TOPICS_AT_ONCE: Final = 20
 UNKNOWN: Final = -1
 """Stands for an unknown value in a series, because an array of numbers can't hold None."""
 SAMPLE_LENGTH: Final = 4
@@ -49,13 +47,20 @@ class GroupProgress(NamedTuple):
     """How far a group has read a topic."""
 
     group: Group
-    offsets: dict[int, int]
-    """The committed offsets, by partition."""
+    partitions: list[TopicPartition]
+    """The partitions in which records may wait for a consumer group."""
     member_ids: set[str]
     """The members that read the topic now."""
-    queue_lag: int | None = None
+    queue_lag: OffsetLag | None = None
     """For a share group, which has no committed offsets: its lag on the topic, as its coordinator has last seen it."""
     queue_rates: JobRates | None = None
+
+    def lag(self, standstills: Mapping[TopicPartition, Standstill]) -> OffsetLag | None:
+        """Return the group's lag on the topic, or None if a partition has no response from its leader."""
+        if self.group.type is GroupType.SHARE:
+            return self.queue_lag
+        found = map(standstills.get, self.partitions)
+        return total_lag(None if standstill is None else standstill.offset_lag for standstill in found)
 
 
 class LagHistory:
@@ -65,8 +70,6 @@ class LagHistory:
         self._context = context
         self._series: dict[GroupTopic, array[float]] = {}
         """The samples of each group and topic, the oldest first, as a flat array of time, lag and the two rates."""
-        self.last_lags: Mapping[GroupTopic, int | None] = {}
-        """All lags of the last round of samples, including the lags that are too small to have a history."""
         context.tasks.start(self._sample_regularly(), "lag history")
 
     def samples(self, key: GroupTopic, *, since_ms: int) -> list[tuple[int, int | None, JobRates | None]]:
@@ -87,10 +90,15 @@ class LagHistory:
         """Add the current lags to the history. Raises RefusedError while a coordinator loads."""
         groups = await self._context.node.groups.groups(lambda _: True)
         progress = await progress_of(self._context, groups, lambda _: True)
-        lags = await read_lags(self._context, progress)
+        watch = self._context.node.coordinators.standstill_watch
+        pace = Pace()
+        lags = dict[GroupTopic, int | None]()
+        for key, made in progress.items():
+            found = made.lag(watch.standstills_of(key.group_id))
+            lags[key] = None if found is None else found.lag
+            await pace.pause_if_due()
         largest = await sort(lags, key=lambda key: (-(lags[key] or 0), key not in self._series))
         kept = {}
-        pace = Pace()
         for key in largest[:SERIES_MAX]:
             series = kept[key] = self._series.get(key) or array("d")
             lag = lags[key]
@@ -99,14 +107,11 @@ class LagHistory:
                 del series[:SAMPLE_LENGTH]
             await pace.pause_if_due()
         self._series = kept
-        self.last_lags = lags
 
     async def _sample_regularly(self) -> None:
         while True:
-            periods = 1 + len({key.topic for key in self.last_lags}) // TOPICS_PER_PERIOD
-            due_ms = (
-                round(self._context.node.clock.wall_ms() / PERIOD_MS) + periods
-            ) * PERIOD_MS  # the same times on all nodes
+            # The times are the same on all nodes.
+            due_ms = (round(self._context.node.clock.wall_ms() / PERIOD_MS) + 1) * PERIOD_MS
             await asyncio.sleep((due_ms - self._context.node.clock.wall_ms()) / 1000)
             # Skip this round if a coordinator is still loading.
             with suppress(RefusedError):
@@ -123,64 +128,34 @@ async def progress_of(
     image = context.node.image
     pace = Pace()
     found = dict[GroupTopic, GroupProgress]()
+    watch = context.node.coordinators.standstill_watch
     coordinator = context.node.shares.running_coordinator
     watched = {} if coordinator is None else {group.group_id: views for _, group, views in coordinator.watched}
     for group in groups:
         queues: dict[str, list[PartitionView]] = {}
         for view in watched.get(group.group_id, ()):
             queues.setdefault(view.state.topic_name, []).append(view)
-        readers: dict[str, set[str]] = {name: set() for name in (*group.offsets.by_topic, *queues)}
+        partitions: dict[str, list[TopicPartition]] = {}
+        if group.type is not GroupType.SHARE:
+            for partition in dict.fromkeys(await pace.collect(watch.partitions_of(group))):
+                partitions.setdefault(partition.topic, []).append(partition)
+        readers: dict[str, set[str]] = {name: set() for name in (*partitions, *queues)}
         for member in list(group.members):
             for assigned in group.assignment_of(member.member_id):
                 readers.setdefault(assigned.topic, set()).add(member.member_id)
             await pace.pause_if_due()
         for name, member_ids in readers.items():
             if (topic := image.topic(name)) is not None and is_wanted(name):
-                committed = group.offsets.by_topic.get(name, {})
-                offsets = {index: commit.offset for index, commit in committed.items() if index < len(topic.partitions)}
+                existing = [named for named in partitions.get(name, ()) if 0 <= named.partition < len(topic.partitions)]
                 of_queue = (_queue_lag(queues[name]), rates_of(queues[name])) if name in queues else (None, None)
-                found[GroupTopic(group.group_id, name)] = GroupProgress(group, offsets, member_ids, *of_queue)
+                found[GroupTopic(group.group_id, name)] = GroupProgress(group, existing, member_ids, *of_queue)
             await pace.pause_if_due()
     return found
 
 
-def _queue_lag(views: list[PartitionView]) -> int | None:
+def _queue_lag(views: list[PartitionView]) -> OffsetLag | None:
     """Return a share group's lag in these partitions, or None if one of their leaders has not answered."""
-    lags = [view.progress.lag for view in views if view.progress is not None]
-    return sum(lags) if len(lags) == len(views) else None
-
-
-async def read_lags(context: Context, progress: Mapping[GroupTopic, GroupProgress]) -> dict[GroupTopic, int | None]:
-    """Ask the leaders for their high watermarks, and return each group's total lag on each topic.
-
-    The total is None if the group has committed nothing in the topic, or if a leader does not answer.
-    """
-    by_topic = dict[str, set[int]]()
-    pace = Pace()
-    for key, group_progress in progress.items():
-        by_topic.setdefault(key.topic, set()).update(group_progress.offsets)
-        await pace.pause_if_due()
-    states: States = {}
-    for topics in runs(by_topic, TOPICS_AT_ONCE):
-        partitions = [TopicPartition(topic, index) for topic in topics for index in by_topic[topic]]
-        states |= await states_of(context, partitions, as_node=True)
-        await pace.pause_if_due()
-    return dict(
-        await pace.collect(
-            (key, _lag(context, key, group_progress, states)) for key, group_progress in progress.items()
-        )
-    )
-
-
-def _lag(context: Context, key: GroupTopic, progress: GroupProgress, states: States) -> int | None:
-    standstills = context.node.coordinators.standstill_watch.standstills_of(key.group_id)
-    total = 0
-    for partition, offset in progress.offsets.items():
-        state = states.get((key.topic, partition))
-        if state is None or state.high_watermark is None:
-            return None
-        total += offset_lag(max(0, offset), state.high_watermark, standstills.get(TopicPartition(key.topic, partition)))
-    return total if progress.offsets else progress.queue_lag
+    return total_lag(None if view.progress is None else OffsetLag(view.progress.lag) for view in views)
 
 
 LAG_HISTORY: Final = web.AppKey("lag_history", LagHistory)

@@ -147,7 +147,7 @@ class _Move(NamedTuple):
     is_replay: bool
     shown: NewOffset | None
     earlier_count: int
-    """How many offsets the log has before `offset`. A group that has no offset there yet skips them."""
+    """How many offsets the log has before `offset`. A group whose start there is unknown skips them."""
 
 
 async def reset_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence | Proposal]:
@@ -285,8 +285,13 @@ async def _reset_consumer_group(
     def measure() -> None:
         group = received.context.node.groups.group(received.group_id)
         committed = {} if group is None else dict(group.offsets)
+        standstills = received.context.node.coordinators.standstill_watch.standstills_of(received.group_id)
         for partition, move in moves.items():
-            distance = move.offset - committed[partition].offset if partition in committed else move.earlier_count
+            distance = move.earlier_count
+            if partition in committed:
+                distance = move.offset - committed[partition].offset
+            elif partition in standstills and (start := standstills[partition].start_offset) is not None:
+                distance = min(distance, move.offset - start)
             effects[partition] = ResetEffect(replayed_count=max(0, -distance), skipped_count=max(0, distance))
         if problem := _excess(moves, effects):
             raise ApiError(409, OFFSET_MOVED, problem)
@@ -380,9 +385,12 @@ async def _targets(
         topics = await collect(topic_by_name(context, name) for name in dict.fromkeys(wanted.topics))
         found = _all_partitions(topics)
     else:
-        find_group(received)
-        image = context.node.image
-        topics = list(filter(None, map(image.topic, {partition.topic for partition in known})))
+        group = find_group(received)
+        names = {partition.topic for partition in known}
+        if group.type is not GroupType.SHARE:  # its consumers may have read a topic without a commit
+            read = context.node.coordinators.standstill_watch.partitions_of(group)
+            names.update(await collect(partition.topic for partition in read))
+        topics = list(filter(None, map(context.node.image.topic, names)))
         client_rights().check(ResourceType.TOPIC, [topic.name for topic in topics], are_named=False)
         found = _all_partitions(topics)
     _check_reset_count(len(found))

@@ -4,9 +4,10 @@ Each coordinator answers for its own groups. If a coordinator is down, the reque
 that it is incomplete.
 """
 
+import math
 from collections.abc import Mapping
 from functools import cache
-from typing import Annotated, Final
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 from aiohttp import web
@@ -17,7 +18,7 @@ from api.http.access.rights import client_rights
 from api.http.forwarding.other_brokers import ANSWER_S, ask, read_each
 from api.http.forwarding.unanswered import broker_names
 from api.http.groups.group_resources import StateName
-from api.http.groups.lag_history import LAG_HISTORY, TOPICS_AT_ONCE, GroupProgress, GroupTopic, progress_of, read_lags
+from api.http.groups.lag_history import LAG_HISTORY, GroupProgress, GroupTopic, progress_of
 from api.http.protocol.answers import Answer, ListMetadata, PartialListing
 from api.http.protocol.group_errors import coordinator_unavailable
 from api.http.protocol.query import Query
@@ -27,19 +28,22 @@ from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.paths import is_forwarded
 from api.http.routing.resources import Links
-from broker.groups.group import GroupType
+from broker.groups.group import Group, GroupType
 from broker.groups.host import OFFSETS_TOPIC
-from broker.groups.lag.standstill import TimeLag
+from broker.groups.lag.standstill import OffsetLag, Standstill, TimeLag
 from broker.groups.offsets import TopicPartition
 from broker.shares.deliveries import JobRates
-from broker.steps import collect, sort
+from broker.steps import Pace, collect, sort
 from broker.traffic_history import HOUR_MS
+from metadata import features
 from metadata.access.acls import ResourceType
 from metadata.image import Broker
 from wire.errors import RefusedError
 
 PATH: Final = "/consumer-lags"
 LAGS_MAX: Final = 200
+REFRESHED_MAX: Final = 2_000
+"""Up to how many partitions a coordinator asks their leaders again, instead of showing its last round."""
 COORDINATOR_ANSWER_S: Final = 3 * ANSWER_S
 """How long to wait for a coordinator. It is longer than usual, because the coordinator may wait for a dead leader."""
 
@@ -72,10 +76,10 @@ class TopicLag(Answer):
     members_count: int
     """How many members of the group read this topic now."""
     lag: int | None
-    """The sum of the lags of the partitions that have a committed offset.
+    """The sum of the partitions' lags. Null if a leader does not respond, and instead of a 0 that may be false.
 
-    It is null if no partition has a committed offset, or if a leader does not respond. If the request covers more than
-    20 topics at one coordinator, it is the lag of the last sample.
+    If the request covers more than 2,000 partitions at one coordinator, the lag is some seconds old, and null for a
+    group that has been idle for seven days.
     """
     samples: list[LagSample]
     """The earlier lags, the oldest first, one for each 30 s. They go back at most to the last change of coordinator."""
@@ -83,11 +87,17 @@ class TopicLag(Answer):
     """The age of a consumer group's oldest unread record in the topic, as of some seconds ago. Absent if unknown."""
     stalled_ms: int | UnsetType = UNSET
     """The longest time for which one of its commits has stood still while records waited. Absent if unknown."""
+    is_lower_bound: bool | UnsetType = UNSET
+    """True if more records may wait than `lag` says. This and the next fields are absent instead of false."""
+    is_stuck: bool | UnsetType = UNSET
+    """True if one of the partitions is stuck (`consumer.stuck.timeout.ms`)."""
+    is_unattended: bool | UnsetType = UNSET
+    """True if records have waited for that timeout in a group that usually has members, and has none."""
 
 
 class TopicLagList(PartialListing, tag="KraftTopicLagList"):
     data: list[TopicLag]
-    """One entry for each group and topic, the largest lag first."""
+    """One entry for each group and topic: the stuck and unattended ones first, and then by the largest lag."""
     total_count: int
     """How many entries there would be without `limit`."""
     is_complete: bool
@@ -119,7 +129,14 @@ async def list_lags(request: web.Request, context: Context, query: LagsQuery) ->
 
     found = {broker.broker_id: listing for broker, listing in await read_each(context, read) if listing is not None}
     data = [lag for listing in found.values() for lag in listing.data]
-    data.sort(key=lambda lag: (-(lag.lag or 0), lag.consumer_group_id, lag.topic_name))
+    data.sort(
+        key=lambda lag: (
+            not (lag.is_stuck or lag.is_unattended),
+            -(lag.lag or 0),
+            lag.consumer_group_id,
+            lag.topic_name,
+        )
+    )
     silent_ids = coordinator_ids - found.keys()
     unanswered = broker_names(broker_id for broker_id in silent_ids if broker_id is not None)
     if None in silent_ids:
@@ -160,64 +177,107 @@ async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
     progress = await progress_of(
         context, groups, lambda topic: query.topic in (None, topic) and rights.may_see(ResourceType.TOPIC, topic)
     )
-    is_quick = len({key.topic for key in progress}) <= TOPICS_AT_ONCE
-    lags = await read_lags(context, progress) if is_quick else await _sampled_lags(context, history.last_lags)
-    largest = await sort(progress, key=lambda key: (-(lags.get(key) or 0), key))
+    standstills = await _standstills(context, progress)
+    watch = context.node.coordinators.standstill_watch
+    unattended = cache(lambda group: {partition.topic for partition in watch.unattended_partitions(group)})
+    figures = dict(
+        await collect(
+            (
+                key,
+                _figures(
+                    context, made, standstills.get(key.group_id, {}), is_unattended=key.topic in unattended(made.group)
+                ),
+            )
+            for key, made in progress.items()
+        )
+    )
+    first = await sort(progress, key=lambda key: (figures[key].rank, key))
     since_ms = context.node.clock.wall_ms() - 1000 * query.seconds
     data = await collect(
-        _topic_lag(context, key, progress[key], lags.get(key), history.samples(key, since_ms=since_ms))
-        for key in largest[: query.limit]
+        _topic_lag(context, key, progress[key], figures[key], history.samples(key, since_ms=since_ms))
+        for key in first[: query.limit]
     )
-    # A group without a commit has no lag either. A queue has no commits, but always has a lag if its leaders respond.
     unanswered = {
         f"topic {key.topic}"
         for key, made in progress.items()
-        if lags.get(key) is None and (made.offsets or made.group.type is GroupType.SHARE)
+        if figures[key].records is None and (key.group_id in standstills or made.group.type is GroupType.SHARE)
     }
     return _Found(data, len(progress), sorted(unanswered))
 
 
-async def _sampled_lags(context: Context, lags: Mapping[GroupTopic, int | None]) -> dict[GroupTopic, int | None]:
-    """Return the lags of the last sample, without those of topics in which a partition has lost its leader."""
-    image = context.node.image
+async def _standstills(
+    context: Context, progress: Mapping[GroupTopic, GroupProgress]
+) -> Mapping[str, Mapping[TopicPartition, Standstill]]:
+    """Return the standstills by group, without those whose leader is known to be silent or gone."""
+    node = context.node
+    watch = node.coordinators.standstill_watch
+    wanted: dict[Group, list[TopicPartition]] = {}
+    for made in progress.values():
+        if made.partitions:
+            wanted.setdefault(made.group, []).extend(made.partitions)
+    since_ms = -math.inf
+    if sum(map(len, wanted.values())) <= REFRESHED_MAX:
+        since_ms = node.clock.monotonic_ms()
+        found = await watch.refresh(wanted.items())
+    else:
+        found = {group_id: watched.standstills for group_id, watched in watch.observed_groups()}
 
-    @cache
-    def is_led(name: str) -> bool:
-        topic = image.topic(name)
-        return topic is not None and all(image.leader_of(topic, index) for index in range(len(topic.partitions)))
+    def is_current(partition: TopicPartition, standstill: Standstill) -> bool:
+        topic = node.image.topics.get(standstill.topic_id)
+        is_led = topic is not None and node.image.leader_of(topic, partition.partition) is not None
+        return is_led and standstill.observed_ms >= since_ms
 
-    return dict(await collect((key, lag if is_led(key.topic) else None) for key, lag in list(lags.items())))
+    pace = Pace()
+    return {
+        group_id: dict(await pace.collect(row for row in list(standstills.items()) if is_current(*row)))
+        for group_id, standstills in found.items()
+    }
 
 
-def _greatest_time_lag(context: Context, key: GroupTopic, progress: GroupProgress) -> TimeLag:
+class _Figures(NamedTuple):
+    records: OffsetLag | None
+    times: TimeLag
+    is_stuck: bool
+    is_unattended: bool
+
+    @property
+    def rank(self) -> tuple[bool, int]:
+        return not (self.is_stuck or self.is_unattended), 0 if self.records is None else -self.records.known_count
+
+
+def _figures(
+    context: Context, progress: GroupProgress, standstills: Mapping[TopicPartition, Standstill], *, is_unattended: bool
+) -> _Figures:
     watch = context.node.coordinators.standstill_watch
-    standstills = watch.standstills_of(key.group_id)
-    topic = context.node.image.topic(key.topic)
-    partitions = (TopicPartition(key.topic, index) for index in range(0 if topic is None else len(topic.partitions)))
-    read = (
-        partition for partition in partitions if partition in standstills or partition.partition in progress.offsets
-    )
-    return watch.greatest_lag(map(standstills.get, read))
+    records = progress.lag(standstills)
+    own = list(map(standstills.get, progress.partitions))
+    is_stuck = any(watch.is_stuck(progress.group.group_id, standstill) for standstill in filter(None, own))
+    return _Figures(records, TimeLag() if records is None else watch.greatest_lag(own), is_stuck, is_unattended)
 
 
 def _topic_lag(
     context: Context,
     key: GroupTopic,
     progress: GroupProgress,
-    lag: int | None,
+    figures: _Figures,
     samples: list[tuple[int, int | None, JobRates | None]],
 ) -> TopicLag:
-    time_lag = TimeLag() if lag is None else _greatest_time_lag(context, key, progress)
-    return TopicLag(
+    records, times, is_stuck, is_unattended = figures
+    found = TopicLag(
         consumer_group_id=key.group_id,
         topic_name=key.topic,
         state=progress.group.state.name,
         members_count=len(progress.member_ids),
-        lag=lag,
-        # Both are unknown while the node that asks may be of the previous release, which refuses unknown fields.
-        oldest_age_ms=UNSET if time_lag.oldest_age_ms is None else time_lag.oldest_age_ms,
-        stalled_ms=UNSET if time_lag.stalled_ms is None else time_lag.stalled_ms,
+        lag=None if records is None else records.lag,
+        oldest_age_ms=UNSET if times.oldest_age_ms is None else times.oldest_age_ms,
+        stalled_ms=UNSET if times.stalled_ms is None else times.stalled_ms,
         samples=[
             LagSample(timestamp=at_ms, lag=then, **(rates._asdict() if rates else {})) for at_ms, then, rates in samples
         ],
     )
+    # Before that version, the node that asks may be of the previous release, which refuses unknown fields.
+    if context.node.image.cluster_metadata_version >= features.MARKED_LAGS:
+        found.is_lower_bound = (records is not None and records.is_lower_bound) or UNSET
+        found.is_stuck = is_stuck or UNSET
+        found.is_unattended = is_unattended or UNSET
+    return found

@@ -8,7 +8,7 @@ from aiohttp import web
 
 from api.http.access.needs import DESCRIBE_CLUSTER
 from api.http.metrics.exposition import SLICE_S, Format, exposition
-from api.http.metrics.group_series import GROUP_SERIES
+from api.http.metrics.group_series import group_families
 from api.http.metrics.health_series import health_families
 from api.http.metrics.node_series import controller_families, node_families
 from api.http.metrics.partition_series import partition_families
@@ -39,7 +39,7 @@ async def get_metrics(request: web.Request, context: Context) -> web.StreamRespo
     pace = Pace(SLICE_S)
     families = [
         *await partition_families(context.node, pace),
-        *await request.app[GROUP_SERIES].families(pace),
+        *await group_families(context.node, pace),
         *await share_families(context.node, pace),
         *await transaction_families(context.node, pace),
         *await store_families(context.node, pace),

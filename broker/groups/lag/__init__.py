@@ -1,7 +1,8 @@
-"""Consumer lag in time: the age of a group's oldest unread record, and how long its commit has stood still.
+"""Consumer lag in records and in time, and the groups that are stuck or gone.
 
 - `standstill.py` has the rules for one partition of one group (pure), and `watched_group.py` those for a group.
-- `watch.py` drives them at the coordinator.
+- `presence.py` decides whether a group is a service, and which topics it has left.
+- `watch.py` drives them at the coordinator, and `notices.py` has its texts.
 - `unread_records.py` finds the first unread record at the partition's leader.
 - `start_offsets.py` remembers where the consumers without a commit have begun.
 - `copies.py` keeps the measured times on the other brokers, for the group's next coordinator.

@@ -1,4 +1,4 @@
-"""Keeps the standstills of each coordinator in the memory of all brokers, so that they outlast its failure.
+"""Keeps each coordinator's standstills and presences in the memory of all brokers, so that they outlast its failure.
 
 A coordinator sends its standstills after each round, and its successor recalls the newest copy. They are not written to
 the offsets topic, where a stored time would depend on the wall clocks of two nodes, and a stored duration would need
@@ -14,6 +14,7 @@ from msgspec import Struct, structs
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import BrokerCall
 from broker.errors import OutcomeUnknownError
+from broker.groups.lag.presence import PresenceCopy
 from broker.groups.lag.standstill import ABSENCE_MS, StandstillCopy
 from broker.node_context import NodeContext
 from broker.steps import gather
@@ -30,6 +31,7 @@ class ShardCopy(Struct, frozen=True):
     leader_epoch: int
     groups: dict[str, list[StandstillCopy]]
     age_ms: int = 0
+    presences: dict[str, PresenceCopy] = {}
 
 
 class KeepStandstills(BrokerCall[None], frozen=True):

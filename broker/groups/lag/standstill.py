@@ -3,14 +3,16 @@
 There are two times. The *stalled* time runs whenever readable records wait. The *attended* time runs only while a
 consumer has the partition too, and decides whether the partition is stuck. So a nightly job is not stuck when it starts
 with a day's backlog. Members that crash and rejoin are away most of the time, so an absence of up to `ABSENCE_MS`
-counts as attended once a consumer is back. A consumer that hangs in one record drops out of its group after
-`max.poll.interval.ms`, and never comes back. So the time also runs on after a consumer was present without a break,
-and without progress, for `HUNG_MS`. A longer timeout of the group lengthens that time in proportion.
+counts as attended once a consumer is back, and at once after `RETURNS_MIN` returns. A consumer that hangs in one record
+drops out of its group after `max.poll.interval.ms`, and never comes back. So the time also runs on after a consumer was
+present without a break, and without progress, for `HUNG_MS`.
+A longer timeout of the group lengthens that time in proportion.
 
 Invariant (G8): both times are differences of the monotonic clock between observations. No timestamp of a record or a
 commit enters them, so neither do old records, a commit that repeats its offset, or a wrong wall clock.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 from uuid import UUID
@@ -25,6 +27,8 @@ HUNG_SHARE: Final = 4 / 15
 """The part of a longer timeout that takes the place of `HUNG_MS`."""
 BREAK_MS: Final = 90_000
 """Two sights of a consumer that are further apart have a break between them. It exceeds the pause between rounds."""
+RETURNS_MIN: Final = 2
+"""After so many returns without progress, a consumer is taken to keep crashing."""
 HUNG_ABSENCE_MS: Final = 86_400_000
 """How long a partition stays stuck after its consumer has hung and left."""
 AHEAD_MS_MAX: Final = 60_000
@@ -49,6 +53,33 @@ class Unread(Struct, frozen=True, array_like=True, gc=False):
     """Whether the log has no record before `position`."""
     searched_offset: int = 0
     """If `offset` is in remote storage: the local log has no readable record before this offset."""
+    high_watermark: int | None = None
+    """None from a leader of release 0.15.0."""
+
+
+class OffsetLag(NamedTuple):
+    """A group's lag in records, in one partition or in several."""
+
+    known_count: int = 0
+    is_lower_bound: bool = False
+    """Whether more may wait, because it is unknown where a consumer without a commit has begun."""
+
+    @property
+    def lag(self) -> int | None:
+        """The figure to show. It is None instead of a 0 that may be false."""
+        return None if self.is_lower_bound and not self.known_count else self.known_count
+
+
+def total_lag(lags: Iterable[OffsetLag | None]) -> OffsetLag | None:
+    """Return the sum, or None if a partition has None because its leader has not responded."""
+    known_count = 0
+    is_lower_bound = False
+    for lag in lags:
+        if lag is None:
+            return None
+        known_count += lag.known_count
+        is_lower_bound |= lag.is_lower_bound
+    return OffsetLag(known_count, is_lower_bound)
 
 
 class TimeLag(NamedTuple):
@@ -70,6 +101,7 @@ class StandstillCopy(Struct, frozen=True, array_like=True, gc=False):
     absent_ms: int | None
     present_ms: int
     has_hung: bool
+    returns_count: int = 0
 
 
 @dataclass(slots=True, eq=False)
@@ -99,10 +131,15 @@ class Standstill:
     present_since_ms: float = 0.0
     """Since when a consumer had been seen without a break, at that time."""
     has_hung: bool = False
+    returns_count: int = 0
+    """How often a consumer has come back after a break while records waited."""
+    high_watermark: int | None = None
+    """None if the last question got no response."""
 
     def observe(self, unread: Unread | None, *, is_attended: bool, timeout_ms: int, now_ms: float) -> None:
         """Take a leader's response, or None if it has not responded. The times outlast a missing response."""
         self.is_known = unread is not None and unread.waits is not None
+        self.high_watermark = None if unread is None else unread.high_watermark
         if unread is None:
             return
         self.has_history = self.has_history or self.unread is not None
@@ -124,9 +161,12 @@ class Standstill:
     def _attend(self, timeout_ms: int, now_ms: float) -> None:
         if not self.was_attended(now_ms):
             self.attended_since_ms = now_ms
-            self.has_hung = False
-        if self.attended_at_ms is None or now_ms - self.attended_at_ms > BREAK_MS:
             self.present_since_ms = now_ms
+            self.has_hung = False
+            self.returns_count = 0
+        elif self.attended_at_ms is not None and now_ms - self.attended_at_ms > BREAK_MS:
+            self.present_since_ms = now_ms
+            self.returns_count += 1
         self.attended_at_ms = now_ms
         if now_ms - self.present_since_ms >= max(HUNG_MS, HUNG_SHARE * timeout_ms):
             self.has_hung = True
@@ -153,6 +193,25 @@ class Standstill:
         return self.committed is None and unread is not None and unread.is_at_start and unread.waits is False
 
     @property
+    def start_offset(self) -> int | None:
+        """The offset from which the group reads, or None if it has no commit and nothing else tells."""
+        if self.committed is not None:
+            return self.committed
+        if self.told_generation is not None or (self.unread is not None and self.unread.is_at_start):
+            return self.position
+        return None
+
+    @property
+    def stalled_ms(self) -> int:
+        """How long records had waited at the last response."""
+        return 0 if self.waiting_since_ms is None else max(0, round(self.observed_ms - self.waiting_since_ms))
+
+    @property
+    def offset_lag(self) -> OffsetLag | None:
+        """The lag as of the last question, or None if that got no response."""
+        return None if self.high_watermark is None else offset_lag(self.committed, self.high_watermark, self)
+
+    @property
     def unread_offset(self) -> int | None:
         """The offset of the first record that waits, as far as it is known."""
         return self.position if self.unread is None else self.unread.offset
@@ -171,18 +230,12 @@ class Standstill:
         """Return how long records have waited for a consumer that had the partition."""
         if not self.was_attended(now_ms):
             return 0
-        return round(now_ms - self.attended_since_ms) if self.has_hung else self._seen_ms
+        runs_on = self.has_hung or self.returns_count >= RETURNS_MIN
+        return round(now_ms - self.attended_since_ms) if runs_on else self._seen_ms
 
     def is_stuck(self, timeout_ms: int, now_ms: float) -> bool:
         """Whether records have waited for a consumer for `timeout_ms`. A timeout of -1 turns the check off."""
         return 0 < timeout_ms <= self.attended_ms(now_ms)
-
-    def has_read_all(self, committed: int, high_watermark: int) -> bool:
-        """Whether the offsets between these two are known to have no record that the group can read, now or later."""
-        unread = self.unread
-        if unread is None or unread.waits is not False or committed != self.committed:
-            return False
-        return unread.offset >= high_watermark
 
     def time_lag(self, *, now_ms: float, wall_ms: int | None) -> TimeLag:
         """Return the figures as of the last response. `wall_ms` is None if the time of day is not known."""
@@ -190,9 +243,8 @@ class Standstill:
         if unread is None or not self.is_known:
             return TimeLag()
         if self.waiting_since_ms is None:
-            is_start_guessed = self.committed is None and self.told_generation is None and unread.position > 0
-            return TimeLag() if is_start_guessed else TimeLag(0, 0)
-        stalled_ms = round(self.observed_ms - self.waiting_since_ms)
+            return TimeLag() if self.start_offset is None else TimeLag(0, 0)
+        stalled_ms = self.stalled_ms
         age_ms = None
         if wall_ms is not None and unread.timestamp_ms is not None and unread.timestamp_ms <= wall_ms + AHEAD_MS_MAX:
             age_ms = max(wall_ms - round(now_ms - self.observed_ms) - unread.timestamp_ms, stalled_ms)
@@ -212,7 +264,22 @@ class Standstill:
             absent_ms=None if self.attended_at_ms is None else round(now_ms - self.attended_at_ms),
             present_ms=0 if self.attended_at_ms is None else round(self.attended_at_ms - self.present_since_ms),
             has_hung=self.has_hung,
+            returns_count=self.returns_count,
         )
+
+
+def offset_lag(committed: int | None, high_watermark: int, standstill: Standstill | None) -> OffsetLag:
+    """Return the number of offsets behind a commit, or 0 if `standstill` shows that they have no readable record.
+
+    Without a commit they count from the first unread record, the same whose age is shown.
+    """
+    unread = None if standstill is None or standstill.committed != committed else standstill.unread
+    if committed is not None:
+        has_read_all = unread is not None and unread.waits is False and unread.offset >= high_watermark
+        return OffsetLag(0 if has_read_all else max(0, high_watermark - committed))
+    if standstill is None or unread is None:
+        return OffsetLag(is_lower_bound=True)
+    return OffsetLag(max(0, high_watermark - unread.offset), is_lower_bound=standstill.start_offset is None)
 
 
 def restored(copy: StandstillCopy, copied_ms: float) -> Standstill:
@@ -224,4 +291,5 @@ def restored(copy: StandstillCopy, copied_ms: float) -> Standstill:
         standstill.attended_since_ms = standstill.attended_at_ms - copy.seen_ms
         standstill.present_since_ms = standstill.attended_at_ms - copy.present_ms
         standstill.has_hung = copy.has_hung
+        standstill.returns_count = copy.returns_count
     return standstill

@@ -108,12 +108,24 @@ class UnreadRecords:
             responses = list[Unread | None]([None] * len(some))
             try:
                 if responds:
-                    responses = await self._calls.call(broker_id, FindUnread([question for question, _ in some]))
+                    responses = await self._call(broker_id, [question for question, _ in some])
             except (RefusedError, OutcomeUnknownError):
                 responds = False
             for (_, on_response), unread in zip(some, responses, strict=True):
                 on_response(unread)
             await pace.pause_if_due()
+
+    async def _call(self, broker_id: int, questions: list[Question]) -> list[Unread | None]:
+        responses = await self._calls.call(broker_id, FindUnread(questions))
+        if all(unread is None or unread.high_watermark is not None for unread in responses):
+            return responses
+        # A leader of release 0.15.0 names its high watermark only as the position of a question for the end.
+        for_ends = [end_question(question.topic_id, question.partition) for question in questions]
+        ends = await self._calls.call(broker_id, FindUnread(for_ends))
+        return [
+            None if unread is None or end is None else structs.replace(unread, high_watermark=end.position)
+            for unread, end in zip(responses, ends, strict=True)
+        ]
 
     async def _find_own(self, call: FindUnread) -> list[Unread | None]:
         pace = Pace()
@@ -158,7 +170,15 @@ class UnreadRecords:
             waits = False
         is_at_start = position <= replica.earliest_offset
         return Unread(
-            position, waits, offset, timestamp_ms, log_version, told is not None, is_at_start, searched_offset
+            position,
+            waits,
+            offset,
+            timestamp_ms,
+            log_version,
+            is_told=told is not None,
+            is_at_start=is_at_start,
+            searched_offset=searched_offset,
+            high_watermark=replica.high_watermark,
         )
 
 

@@ -1,7 +1,7 @@
-"""Observes the consumer groups of this broker in rounds, and reports their lag in time and their stuck partitions.
+"""Samples the lags of this broker's consumer groups in rounds, and reports the groups that are stuck or gone.
 
-A round asks each leader once for every 500 partitions. Health and the metrics only show the last round. The lag routes
-ask again for their group. Nothing is observed until all nodes know the calls, so the figures are unknown until then.
+A round asks each leader once for every 500 partitions. Health, the metrics and the history only show the last round.
+The lag routes ask again for their groups.
 
 Long-idle groups are left out, and so are the groups beyond `PARTITIONS_MAX`, those without members first.
 """
@@ -10,19 +10,19 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from itertools import chain
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from broker.groups.group import GroupType
 from broker.groups.lag.copies import ShardCopy, StandstillCopies
-from broker.groups.lag.standstill import TimeLag, restored
+from broker.groups.lag.notices import gone_text, stuck_text
+from broker.groups.lag.presence import Presence
+from broker.groups.lag.standstill import TimeLag
 from broker.groups.lag.unread_records import UnreadRecords
 from broker.groups.lag.watched_group import WatchedGroup, readers_of, stuck_timeout_ms
-from broker.groups.log_loss_watch import GROUP_ID_SHOWN_MAX
-from broker.groups.offsets import TopicPartition
 from broker.health.conditions import Condition, Finding
 from broker.steps import Pace, sort
-from metadata import features
-from metadata.retention_changes import counted
 from runtime.background.backoff import wait_for_event
 from wire.errors import RefusedError
 
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from broker.groups.lag.standstill import Standstill
     from broker.groups.lag.unread_records import OnResponse, Question
     from broker.groups.lag.watched_group import Readers
+    from broker.groups.offsets import TopicPartition
     from broker.groups.shard import GroupShard
     from broker.node_context import NodeContext
     from metadata.delta import Delta
@@ -50,8 +51,18 @@ REFRESH_S: Final = 1.0
 """How long a route waits for the leaders, before it shows the last round."""
 PARTITIONS_MAX: Final = 50_000
 COPIED_MAX: Final = 10_000
-"""The most standstills that a broker copies to the others. The longest attended ones go first."""
+"""The most standstills that a broker copies to the others, the longest attended first, and the most presences."""
 NOTICES_MAX: Final = 4
+
+
+class Overdue(NamedTuple):
+    """The partitions in which records have waited too long for one group."""
+
+    group_id: str
+    partitions_count: int
+    """How many the last round has found."""
+    partitions: Iterator[tuple[TopicPartition, Standstill]]
+    """Those in which the records still wait, the longest first."""
 
 
 class StandstillWatch:
@@ -66,7 +77,7 @@ class StandstillWatch:
         self._shards: dict[GroupShard, dict[str, WatchedGroup]] = {}
         self._copied_partitions: set[int] = set()
         """The partitions of the offsets topic whose copies may have standstills, which the next round must replace."""
-        self._stuck: list[tuple[GroupShard, str, WatchedGroup]] = []
+        self._overdue: list[tuple[GroupShard, str, WatchedGroup]] = []
         self.unread_records = UnreadRecords(node, calls)
         self.assigned_by_hand: Callable[[], Mapping[str, Readers]] = dict
         """Returns the partitions of the HTTP consumers that are no members, by group id."""
@@ -75,11 +86,12 @@ class StandstillWatch:
         groups.on_groups_loaded = self._is_due.set
         groups.on_last_leave.append(self._on_last_leave)
         groups.on_deleted = self._on_deleted
+        groups.on_offsets_deleted = self._on_offsets_deleted
 
     # ---- rounds
 
     def on_image_change(self, _image: Image, delta: Delta) -> None:
-        if delta.metadata_version_changed or delta.changed_group_configs:
+        if delta.changed_group_configs:
             self._is_due.set()
 
     async def run(self) -> None:
@@ -91,13 +103,9 @@ class StandstillWatch:
             await asyncio.sleep(PAUSE_S_MIN)  # shards load one after the other, and should share a round
             self._is_due.clear()
             began_s = now_s()
-            wanted_s = await self.take_round() if self._is_enabled else PAUSE_S
+            wanted_s = await self.take_round()
             rest_s = min(PAUSE_FACTOR * (now_s() - began_s), PAUSE_S_MAX)
             pause_s = max(wanted_s - PAUSE_S_MIN, rest_s) if self._shards else None
-
-    @property
-    def _is_enabled(self) -> bool:
-        return self._node.image.cluster_metadata_version >= features.TIME_LAG
 
     async def take_round(self) -> float:
         """Observe all groups once, and return the seconds after which their timeouts call for the next round."""
@@ -112,36 +120,39 @@ class StandstillWatch:
         by_hand = self.assigned_by_hand()
         omitted_count = 0
         for shard, group_id in await self._candidates(pace):
+            image = self._node.image
+            timeout_ms = stuck_timeout_ms(group_id, image)
             group = shard.groups.get(group_id)
+            assigned = {} if group is None else dict(await pace.collect(readers_of(group, image)))
             watched = self._watched(shard, group_id)
-            readers = watched.departed
-            watched.departed = {}
-            if group is not None:
-                readers.update(by_hand.get(group_id, {}))
-                readers.update(await pace.collect(readers_of(group, self._node.image)))
-            partitions = watched.partitions(group, readers)
+            readers = watched.observe_members(group, assigned, by_hand.get(group_id, {}))
+            is_idle = group is not None and not readers and group.is_long_idle(self._node.clock.wall_ms())
+            wanted = () if is_idle else await pace.collect(watched.partitions(group, readers, image, timeout_ms))
+            partitions = dict.fromkeys(wanted)
             is_omitted = len(questions) + len(partitions) > PARTITIONS_MAX
             omitted_count += is_omitted
-            if partitions and not is_omitted:
-                image = self._node.image
-                timeout_ms = stuck_timeout_ms(group_id, image)
+            watched.is_sampled = not is_idle and not is_omitted
+            watched.keep_only(partitions if watched.is_sampled else ())
+            if partitions and watched.is_sampled:
                 questions += await pace.collect(watched.questions(group, partitions, readers, image, timeout_ms))
                 observed.append((shard, group_id, watched))
-            else:
-                del self._shards[shard][group_id]
+            elif group is None:
+                self._shards[shard].pop(group_id, None)
             await pace.pause_if_due()
         self.omitted_count = omitted_count
         await self.unread_records.find(questions)
         pause_s = PAUSE_S
-        for _, group_id, watched in observed:
+        for shard, group_id, watched in observed:
             timeout_ms = stuck_timeout_ms(group_id, self._node.image)
-            watched.find_stuck(timeout_ms)
+            watched.judge(shard.groups.get(group_id), timeout_ms)
             if any(standstill.may_lack_offset for standstill in watched.standstills.values()):
                 self._groups.on_offsets_missing(group_id)
             if timeout_ms > 0:
                 pause_s = min(pause_s, timeout_ms / 1000 / ROUNDS_PER_TIMEOUT)
             await pace.pause_if_due()
-        self._stuck = [(shard, group_id, watched) for shard, group_id, watched in observed if watched.stuck]
+        self._overdue = [
+            (shard, name, watched) for shard, name, watched in observed if watched.stuck or watched.unattended
+        ]
         await self._send_copies(observed, pace)
         return pause_s
 
@@ -159,23 +170,22 @@ class StandstillWatch:
             if (copy := copies.get(shard.replica.key[1])) is None:
                 continue
             self._copied_partitions.add(copy.partition)
-            for group_id, standstills in copy.groups.items():
+            for group_id in {*copy.groups, *copy.presences}:
+                standstills = copy.groups.get(group_id, ())
+                presence = copy.presences.get(group_id)
                 watched = self._watched(shard, group_id)
-                for copied in standstills:
-                    if (topic := self._node.image.topics.get(copied.topic_id)) is not None:
-                        partition = TopicPartition(topic.name, copied.partition)
-                        watched.standstills[partition] = restored(copied, now_ms - copy.age_ms)
+                for _ in watched.restore(standstills, presence, self._node.image, now_ms - copy.age_ms):
                     await pace.pause_if_due()
+                await pace.pause_if_due()
 
     async def _candidates(self, pace: Pace) -> list[tuple[GroupShard, str]]:
-        """Return the groups to observe, those with members first, and forget the groups that need no watch."""
-        wall_ms = self._node.clock.wall_ms()
+        """Return the consumer groups, those with members first."""
         with_members: list[tuple[GroupShard, str]] = []
         others: list[tuple[GroupShard, str]] = []
         for shard, watched in self._shards.items():
             for group_id in list({**shard.groups, **watched}):
                 group = shard.groups.get(group_id)
-                if group is not None and (group.type is GroupType.SHARE or group.is_long_idle(wall_ms)):
+                if group is not None and group.type is GroupType.SHARE:
                     watched.pop(group_id, None)
                 elif group is not None and group.members:
                     with_members.append((shard, group_id))
@@ -197,12 +207,15 @@ class StandstillWatch:
             self._watched(shard, group.group_id).departed = dict(readers_of(group, self._node.image))
 
     def _on_deleted(self, group_id: str) -> None:
-        """Forget a group that a user has deleted. One that has only expired may still be stuck."""
+        """Forget a group that a user has deleted. One that has only expired may still be stuck or gone."""
         for groups in self._shards.values():
-            if (watched := groups.get(group_id)) is not None:
-                watched.standstills = {}
-                watched.departed = {}
-                watched.stuck = []
+            if (watched := groups.pop(group_id, None)) is not None:
+                watched.keep_only(())
+                watched.presence = Presence()
+
+    def _on_offsets_deleted(self, group_id: str, topics: Collection[str]) -> None:
+        if (watched := self._find(group_id)) is not None:
+            watched.forget_topics(topics)
 
     async def _send_copies(self, observed: list[tuple[GroupShard, str, WatchedGroup]], pace: Pace) -> None:
         now_ms = self._node.clock.monotonic_ms()
@@ -216,98 +229,139 @@ class StandstillWatch:
         longest = await sort(waiting, key=lambda row: (-row[2].seen_ms, -row[2].stalled_ms))
         for shard, group_id, copied in longest[:COPIED_MAX]:
             copies[shard].groups.setdefault(group_id, []).append(copied)
-        due = [copy for copy in copies.values() if copy.groups or copy.partition in self._copied_partitions]
-        self._copied_partitions = {copy.partition for copy in due if copy.groups}
+        room_count = COPIED_MAX
+        for shard, group_id, watched in observed:
+            if room_count > 0 and (presence := watched.copy_presence()) is not None:
+                copies[shard].presences[group_id] = presence
+                room_count -= 1 + len(presence.starts)
+            await pace.pause_if_due()
+        filled = {copy.partition for copy in copies.values() if copy.groups or copy.presences}
+        due = [
+            copy for copy in copies.values() if copy.partition in filled or copy.partition in self._copied_partitions
+        ]
+        self._copied_partitions = filled
         if due:
             await self._copies.send(due)
 
     # ---- results
 
+    def _find(self, group_id: str) -> WatchedGroup | None:
+        with suppress(RefusedError, KeyError):
+            return self._shards[self._groups.shard(group_id)][group_id]
+        return None
+
+    def partitions_of(self, group: Group) -> Iterator[TopicPartition]:
+        """Yield the partitions in which records may wait for a consumer group, some of them several times."""
+        image = self._node.image
+        watched = self._find(group.group_id) or WatchedGroup(self._node.clock)
+        readers = chain((partition for partition, _ in readers_of(group, image)), list(watched.departed))
+        return watched.partitions(group, readers, image, stuck_timeout_ms(group.group_id, image))
+
     async def refresh(
-        self, group: Group, partitions: Collection[TopicPartition]
-    ) -> Mapping[TopicPartition, Standstill]:
-        """Ask the leaders about these partitions of a consumer group now, and return the group's standstills."""
-        try:
-            shard = self._groups.shard(group.group_id)
-        except RefusedError:
-            return {}
-        if not self._is_enabled:
-            return {}
-        is_left_out = self.omitted_count > 0 or group.is_long_idle(self._node.clock.wall_ms())
-        if is_left_out and group.group_id not in self._shards.get(shard, ()):
-            watched = WatchedGroup(self._node.clock)
-        else:
-            watched = self._watched(shard, group.group_id)
+        self, wanted: Iterable[tuple[Group, Collection[TopicPartition]]]
+    ) -> dict[str, Mapping[TopicPartition, Standstill]]:
+        """Ask the leaders about these partitions of consumer groups now, and return each group's standstills.
+
+        A standstill whose leader is too slow is that of the last round, and may be that of an earlier commit.
+        """
+        image = self._node.image
         pace = Pace()
-        readers = dict(await pace.collect(readers_of(group, self._node.image)))
-        timeout_ms = stuck_timeout_ms(group.group_id, self._node.image)
-        questions = await pace.collect(watched.questions(group, partitions, readers, self._node.image, timeout_ms))
+        questions: list[tuple[Question, OnResponse]] = []
+        found: dict[str, Mapping[TopicPartition, Standstill]] = {}
+        for group, partitions in wanted:
+            watched = self._find(group.group_id)
+            if watched is None and not self.omitted_count:
+                with suppress(RefusedError):
+                    watched = self._watched(self._groups.shard(group.group_id), group.group_id)
+            if watched is None or not watched.is_sampled:
+                watched = WatchedGroup(self._node.clock)
+            readers = dict(await pace.collect(readers_of(group, image)))
+            timeout_ms = stuck_timeout_ms(group.group_id, image)
+            questions += await pace.collect(watched.questions(group, partitions, readers, image, timeout_ms))
+            found[group.group_id] = watched.standstills
+            await pace.pause_if_due()
         with suppress(TimeoutError):
             async with asyncio.timeout(REFRESH_S):
                 await self.unread_records.find(questions)
-        return watched.standstills
+        return found
 
     def standstills_of(self, group_id: str) -> Mapping[TopicPartition, Standstill]:
         """Return the group's standstills as they were last observed, or none if this broker does not watch it."""
-        with suppress(RefusedError, KeyError):
-            return self._shards[self._groups.shard(group_id)][group_id].standstills
-        return {}
+        watched = self._find(group_id)
+        return {} if watched is None else watched.standstills
 
-    def observed_groups(self) -> list[tuple[str, Mapping[TopicPartition, Standstill]]]:
-        """Return the standstills of each watched group that this broker still coordinates."""
+    def observed_groups(self) -> list[tuple[str, WatchedGroup]]:
+        """Return each group with standstills that this broker still coordinates."""
         shards = (self._shards.get(shard, {}) for shard in self._groups.serving_shards())
-        return [(group_id, watched.standstills) for groups in shards for group_id, watched in groups.items()]
+        return [(group_id, watched) for groups in shards for group_id, watched in groups.items() if watched.standstills]
+
+    def has_left(self, group: Group, topic: str) -> bool:
+        """Whether the group has had neither a subscriber nor a commit in the topic for `LONG_IDLE_MS`."""
+        watched = self._find(group.group_id)
+        presence = Presence() if watched is None else watched.presence
+        return presence.has_left(group, topic, self._node.clock.wall_ms())
 
     def time_lag(self, standstill: Standstill) -> TimeLag:
         return standstill.time_lag(now_ms=self._node.clock.monotonic_ms(), wall_ms=self._node.clock_check.certain_ms())
 
     def greatest_lag(self, standstills: Iterable[Standstill | None]) -> TimeLag:
-        """Return the greatest figures of some partitions. A figure is unknown if it is so where records may wait."""
+        """Return the greatest figures of some partitions.
+
+        A figure is unknown if it is so where records may wait. It is 0 only if that is known of all partitions.
+        """
         lags = []
+        is_start_unknown = False
         for standstill in standstills:
             lag = TimeLag() if standstill is None else self.time_lag(standstill)
             if standstill is None or standstill.may_wait or lag != TimeLag():
                 lags.append(lag)
-        return TimeLag(*(None if None in figures else max(figures) for figures in zip(*lags, strict=True)))
+            else:
+                is_start_unknown = True
+        greatest = TimeLag(*(None if None in figures else max(figures) for figures in zip(*lags, strict=True)))
+        return TimeLag() if is_start_unknown and greatest == TimeLag(0, 0) else greatest
 
     def is_stuck(self, group_id: str, standstill: Standstill) -> bool:
         return standstill.is_stuck(stuck_timeout_ms(group_id, self._node.image), self._node.clock.monotonic_ms())
 
-    def stuck_groups(self) -> Iterator[tuple[str, int, Iterator[tuple[TopicPartition, Standstill]]]]:
-        """Yield each group that had stuck partitions in the last round, their number, and those that still are."""
-        for shard, group_id, watched in self._stuck:
+    def unattended_partitions(self, group: Group) -> set[TopicPartition]:
+        """Return the partitions in which records have waited too long for this service, if it is gone."""
+        if (watched := self._find(group.group_id)) is None or not watched.is_sampled:
+            return set()
+        timeout_ms = stuck_timeout_ms(group.group_id, self._node.image)
+        return {partition for partition, _ in watched.still_unattended(group, timeout_ms)}
+
+    def stuck_groups(self) -> Iterator[Overdue]:
+        for group_id, watched, group, timeout_ms in self._overdue_groups():
+            yield Overdue(group_id, len(watched.stuck), watched.still_stuck(group, timeout_ms))
+
+    def gone_groups(self) -> Iterator[Overdue]:
+        for group_id, watched, group, timeout_ms in self._overdue_groups():
+            yield Overdue(group_id, len(watched.unattended), watched.still_unattended(group, timeout_ms))
+
+    def _overdue_groups(self) -> Iterator[tuple[str, WatchedGroup, Group | None, int]]:
+        for shard, group_id, watched in self._overdue:
             if shard.leads and not shard.replica.is_isolated:
-                timeout_ms = stuck_timeout_ms(group_id, self._node.image)
-                yield group_id, len(watched.stuck), watched.still_stuck(shard.groups.get(group_id), timeout_ms)
+                yield group_id, watched, shard.groups.get(group_id), stuck_timeout_ms(group_id, self._node.image)
 
     def findings(self) -> Iterator[Finding]:
-        """Yield a notice for each of the first stuck groups, and one for the rest."""
-        shown_count = 0
-        for group_id, stuck_count, stuck in self.stuck_groups():
-            if (first := next(stuck, None)) is None:
-                continue
-            if shown_count == NOTICES_MAX:
-                text = "more groups are stuck: `kraft group describe` names their partitions"
-                yield Finding(Condition.GROUP_STUCK, text)
-                return
-            shown_count += 1
-            partition, standstill = first
-            attended_ms = standstill.attended_ms(self._node.clock.monotonic_ms())
-            yield Finding(
-                Condition.GROUP_STUCK, _notice_text(group_id, partition, standstill, attended_ms, stuck_count)
-            )
+        """Yield a notice for each of the first groups that are stuck or gone, and one of each kind for the rest."""
+        describe_stuck = partial(stuck_text, now_ms=self._node.clock.monotonic_ms())
+        yield from _notices(Condition.GROUP_STUCK, self.stuck_groups(), describe_stuck, "are stuck")
+        yield from _notices(Condition.GROUP_GONE, self.gone_groups(), gone_text, "have no consumers any more")
 
 
-def _notice_text(
-    group_id: str, partition: TopicPartition, standstill: Standstill, attended_ms: int, stuck_count: int
-) -> str:
-    topic, index = partition
-    offset = standstill.unread_offset
-    others = f", and in {counted(stuck_count - 1, 'more partition')}" if stuck_count > 1 else ""
-    waited = f"{attended_ms // 60_000} min" if attended_ms >= 120_000 else f"{attended_ms // 1000} s"
-    commit = "its first commit" if standstill.committed is None else "its commit to move"
-    return (
-        f"group {group_id[:GROUP_ID_SHOWN_MAX]!r} is stuck in {topic}-{index} at offset {offset}{others}: records have "
-        f"waited {waited} for {commit}; read the consumer's log, and look at the record with "
-        f"`kraft consume {topic} -p {index} -o {offset} -n 1`"
-    )
+def _notices(
+    condition: Condition,
+    groups: Iterable[Overdue],
+    describe: Callable[[str, TopicPartition, Standstill, int], str],
+    predicate: str,
+) -> Iterator[Finding]:
+    shown_count = 0
+    for group_id, count, partitions in groups:
+        if (first := next(partitions, None)) is None:
+            continue
+        if shown_count == NOTICES_MAX:
+            yield Finding(condition, f"more groups {predicate}: `kraft group describe` names their partitions")
+            return
+        shown_count += 1
+        yield Finding(condition, describe(group_id, *first, count))

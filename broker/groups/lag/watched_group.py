@@ -8,13 +8,14 @@ A partition is *attended* if one of these has happened since the last round:
 """
 
 import math
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from functools import partial
 from typing import Final
 
 from broker.clock import Clock
-from broker.groups.group import Group, GroupState
-from broker.groups.lag.standstill import Standstill, Unread
+from broker.groups.group import CONSUMER, Group, GroupState
+from broker.groups.lag.presence import Presence, PresenceCopy
+from broker.groups.lag.standstill import Standstill, StandstillCopy, Unread, restored
 from broker.groups.lag.unread_records import OnResponse, Question
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from metadata.group_configs import CONSUMER_STUCK_TIMEOUT, GROUP_CONFIGS
@@ -23,6 +24,8 @@ from metadata.topic_configs import MIRROR_SOURCE
 
 STARTING_MS: Final = 90_000
 """How long after a rebalance the leaders are asked where the consumers without a commit have begun."""
+EARLIER_GENERATION: Final = -2
+"""Stands for a generation that only an earlier coordinator has seen."""
 
 Readers = dict[TopicPartition, str]
 """The client id of the member that has each partition."""
@@ -32,18 +35,28 @@ def readers_of(group: Group, image: Image) -> Iterator[tuple[TopicPartition, str
     """Yield each partition that a member has or is about to get, with that member's client id."""
     members = list(group.members)
     if members and group.state is not GroupState.STABLE:
-        for topic in filter(None, map(image.topic, list(group.topics_in_use() or ()))):
-            for index in range(len(topic.partitions)):
-                yield TopicPartition(topic.name, index), members[0].client_id
+        for partition in partitions_of(list(group.topics_in_use() or ()), image):
+            yield partition, members[0].client_id
     for member in members:
         for partition in list(group.assignment_of(member.member_id)):
             yield partition, member.client_id
+
+
+def partitions_of(topics: Iterable[str], image: Image) -> Iterator[TopicPartition]:
+    for topic in filter(None, map(image.topic, topics)):
+        for index in range(len(topic.partitions)):
+            yield TopicPartition(topic.name, index)
 
 
 def commit_of(group: Group | None, partition: TopicPartition) -> CommittedOffset | None:
     """Return the group's commit. A negative offset is none, as for Kafka's consumers."""
     commit = None if group is None else group.offsets.get(partition)
     return None if commit is None or commit.offset < 0 else commit
+
+
+def committed_offset(group: Group | None, partition: TopicPartition) -> int | None:
+    commit = commit_of(group, partition)
+    return None if commit is None else commit.offset
 
 
 def stuck_timeout_ms(group_id: str, image: Image) -> int:
@@ -54,32 +67,84 @@ def stuck_timeout_ms(group_id: str, image: Image) -> int:
 class WatchedGroup:
     """The standstills of one group id. They outlast the group, which expires if it is empty and has no commit."""
 
-    __slots__ = ("_clock", "_generation", "_rebalanced_ms", "departed", "standstills", "stuck")
+    __slots__ = (
+        "_clock",
+        "_generation",
+        "_rebalanced_ms",
+        "departed",
+        "is_sampled",
+        "left_topics",
+        "presence",
+        "standstills",
+        "stuck",
+        "unattended",
+    )
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._generation = -1
         self._rebalanced_ms = -math.inf
+        self.presence = Presence()
+        self.is_sampled = True
+        """False if the last round has left the group out. It then has only its presence."""
         self.standstills: dict[TopicPartition, Standstill] = {}
         self.departed: Readers = {}
         """What the members had when the group last became empty, unless a round has taken that into account."""
+        self.left_topics: Collection[str] = ()
+        """The topics that the group has left. They are observed, but have no metrics."""
         self.stuck: list[TopicPartition] = []
         """The partitions that were stuck in the last round, the longest first."""
+        self.unattended: list[TopicPartition] = []
+        """The other partitions in which records had waited too long for a service that is gone, the longest first."""
 
-    def partitions(self, group: Group | None, readers: Readers) -> Collection[TopicPartition]:
-        """Return the partitions that a round observes, and forget the others."""
+    def observe_members(self, group: Group | None, assigned: Readers, by_hand: Readers) -> Readers:
+        """Take the members' partitions at the start of a round. Return all that had a reader since the last round."""
+        wall_ms = self._clock.wall_ms()
+        departed, self.departed = self.departed, {}
+        had_members_before = group is not None and group.protocol_type is not None and not self.presence.is_known
+        self.presence.observe(
+            has_members=group is not None and bool(group.members),
+            has_had_members=bool(departed) or had_members_before,
+            unchanged_ms=0 if group is None else wall_ms - group.state_since_ms,
+            now_ms=self._clock.monotonic_ms(),
+        )
+        if assigned or departed:
+            self.presence.last_topics = {partition.topic for partition in assigned or departed}
+        readers = departed | by_hand | assigned
+        self.presence.note_readers(group, {partition.topic for partition in readers}, wall_ms)
+        return readers
+
+    def partitions(
+        self, group: Group | None, readers: Iterable[TopicPartition], image: Image, timeout_ms: int
+    ) -> Iterator[TopicPartition]:
+        """Yield the partitions in which records may wait for the group, some of them several times.
+
+        Members share all partitions of their topics. A consumer that is no member may never read the others.
+        """
         now_ms = self._clock.monotonic_ms()
-        committed = [] if group is None else group.offsets.of_topics(group.offsets.by_topic)
-        wanted = dict.fromkeys([*readers, *committed])
-        for partition in list(self.standstills):
-            if partition in wanted:
-                continue
-            standstill = self.standstills[partition]
+        yield from readers
+        topics: set[str] = set()
+        if group is not None or self.presence.is_gone(timeout_ms, now_ms):
+            topics.update(self.presence.last_topics)
+        if group is not None and group.protocol_type == CONSUMER:
+            topics.update(group.offsets.by_topic)
+        elif group is not None:
+            yield from group.offsets.of_topics(group.offsets.by_topic)
+        yield from partitions_of(topics, image)
+        for partition, standstill in list(self.standstills.items()):
             if standstill.committed is None and standstill.was_attended(now_ms):
-                wanted[partition] = None
-            else:
-                del self.standstills[partition]
-        return wanted
+                yield partition
+
+    def keep_only(self, partitions: Collection[TopicPartition]) -> None:
+        """Forget the standstills of all other partitions."""
+        for partition in self.standstills.keys() - partitions:
+            del self.standstills[partition]
+
+    def forget_topics(self, names: Collection[str]) -> None:
+        """Forget the topics whose offsets a user has deleted."""
+        self.keep_only({partition for partition in self.standstills if partition.topic not in names})
+        self.departed = {partition: name for partition, name in self.departed.items() if partition.topic not in names}
+        self.presence.forget_topics(names)
 
     def questions(
         self,
@@ -115,7 +180,11 @@ class WatchedGroup:
             question = Question(
                 topic.topic_id, partition.partition, standstill.position, standstill.unread, client_id, was_told
             )
-            yield question, partial(self._observe, standstill, is_attended=is_attended, timeout_ms=timeout_ms)
+            former = self.standstills.setdefault(partition, standstill)
+            yield (
+                question,
+                partial(self._observe, partition, former, standstill, is_attended=is_attended, timeout_ms=timeout_ms),
+            )
 
     def _standstill_at(self, partition: TopicPartition, topic: Topic, commit: CommittedOffset | None) -> Standstill:
         """Return the partition's state, which is a new one if the commit has moved or the topic was recreated."""
@@ -123,27 +192,94 @@ class WatchedGroup:
         former = self.standstills.get(partition)
         if former is not None and (former.topic_id, former.committed) == (topic.topic_id, committed):
             return former
-        standstill = Standstill(topic.topic_id, committed, committed, has_history=former is not None)
-        self.standstills[partition] = standstill
-        return standstill
+        return Standstill(topic.topic_id, committed, committed, has_history=former is not None)
 
-    def _observe(self, standstill: Standstill, unread: Unread | None, *, is_attended: bool, timeout_ms: int) -> None:
+    def _observe(
+        self,
+        partition: TopicPartition,
+        former: Standstill,
+        standstill: Standstill,
+        unread: Unread | None,
+        *,
+        is_attended: bool,
+        timeout_ms: int,
+    ) -> None:
+        """Take a response. A new standstill replaces the former only now, so that the figures never have a gap."""
+        if self.standstills.get(partition) is former:
+            self.standstills[partition] = standstill
         if unread is not None and unread.is_told:
             standstill.told_generation = self._generation
         standstill.observe(unread, is_attended=is_attended, timeout_ms=timeout_ms, now_ms=self._clock.monotonic_ms())
 
-    def find_stuck(self, timeout_ms: int) -> None:
-        """Bring `stuck` up to date, at the end of a round."""
+    # ---- verdicts (G8)
+
+    def judge(self, group: Group | None, timeout_ms: int) -> None:
+        """Bring `stuck`, `unattended` and `left_topics` up to date, at the end of a round."""
         now_ms = self._clock.monotonic_ms()
-        stuck = (partition for partition, at in self.standstills.items() if at.is_stuck(timeout_ms, now_ms))
-        self.stuck = sorted(stuck, key=lambda partition: (-self.standstills[partition].attended_ms(now_ms), partition))
+        standstills = self.standstills
+        stuck = {partition for partition, at in standstills.items() if at.is_stuck(timeout_ms, now_ms)}
+        self.stuck = sorted(stuck, key=lambda partition: (-standstills[partition].attended_ms(now_ms), partition))
+        unattended = set()
+        if self.presence.is_gone(timeout_ms, now_ms):
+            topics = set(self.presence.last_topics)
+            overdue = (partition for partition, at in standstills.items() if at.stalled_ms >= timeout_ms)
+            unattended = {partition for partition in overdue if partition.topic in topics}
+        if unattended:
+            self.presence.note_report(now_ms)
+        self.unattended = sorted(
+            unattended - stuck, key=lambda partition: (-standstills[partition].stalled_ms, partition)
+        )
+        self.left_topics = ()
+        if group is not None:
+            wall_ms = self._clock.wall_ms()
+            self.left_topics = {name for name in group.offsets.by_topic if self.presence.has_left(group, name, wall_ms)}
 
     def still_stuck(self, group: Group | None, timeout_ms: int) -> Iterator[tuple[TopicPartition, Standstill]]:
         """Yield the partitions of `stuck`, except those that a commit or a new timeout has freed since the round."""
         now_ms = self._clock.monotonic_ms()
-        for partition in self.stuck:
-            standstill = self.standstills.get(partition)
-            commit = commit_of(group, partition)
-            committed = None if commit is None else commit.offset
-            if standstill is not None and standstill.committed == committed and standstill.is_stuck(timeout_ms, now_ms):
+        for partition, standstill in self._unmoved(group, self.stuck):
+            if standstill.is_stuck(timeout_ms, now_ms):
                 yield partition, standstill
+
+    def still_unattended(self, group: Group | None, timeout_ms: int) -> Iterator[tuple[TopicPartition, Standstill]]:
+        """Yield the partitions of `unattended` in the same way, and none if a member has returned."""
+        if (group is None or not group.members) and self.presence.is_gone(timeout_ms, self._clock.monotonic_ms()):
+            for partition, standstill in self._unmoved(group, self.unattended):
+                if standstill.stalled_ms >= timeout_ms:
+                    yield partition, standstill
+
+    def _unmoved(
+        self, group: Group | None, partitions: Iterable[TopicPartition]
+    ) -> Iterator[tuple[TopicPartition, Standstill]]:
+        for partition in partitions:
+            standstill = self.standstills.get(partition)
+            if standstill is not None and standstill.committed == committed_offset(group, partition):
+                yield partition, standstill
+
+    # ---- copies
+
+    def copy_presence(self) -> PresenceCopy | None:
+        starts = (
+            (standstill.topic_id, partition.partition, standstill.position)
+            for partition, standstill in self.standstills.items()
+            if standstill.told_generation is not None and standstill.position is not None
+        )
+        return self.presence.copy(starts, self._clock.monotonic_ms())
+
+    def restore(
+        self, standstills: Iterable[StandstillCopy], presence: PresenceCopy | None, image: Image, copied_ms: float
+    ) -> Iterator[None]:
+        """Continue from the copies of the previous coordinator. Yields wherever the work may pause."""
+        for copy in standstills:
+            if (topic := image.topics.get(copy.topic_id)) is not None:
+                self.standstills[TopicPartition(topic.name, copy.partition)] = restored(copy, copied_ms)
+            yield
+        if presence is None:
+            return
+        self.presence.restore(presence, copied_ms)
+        for topic_id, index, offset in presence.starts:
+            if (topic := image.topics.get(topic_id)) is not None:
+                unmoved = Standstill(topic_id, None, offset, has_history=True)
+                standstill = self.standstills.setdefault(TopicPartition(topic.name, index), unmoved)
+                standstill.told_generation = EARLIER_GENERATION
+            yield

@@ -1379,7 +1379,7 @@ class Routes:
     def list_consumer_lags(self, group: str) -> Call[api_types.ConsumerLagDataList]:
         """List a group's lag on each partition.
 
-        The list has every partition that has a committed offset or that a member reads.
+        The list has every partition that has a committed offset, and all partitions of the members' topics.
         """
         return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/lags", shapes=("kind metadata data",))
 

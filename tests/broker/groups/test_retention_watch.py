@@ -1,11 +1,12 @@
 """Retention or a trim overtakes a consumer group: health has a notice, a metric counts, and the cluster stays well."""
 
-import asyncio
 from itertools import count
 
 import pytest
 
 from broker.groups import retention_watch
+from broker.groups.group import LONG_IDLE_MS
+from broker.groups.offsets import TopicPartition
 from broker.groups.retention_watch import LogStart, NoteLogStarts
 from tests.api.http.harness.real_groups import group_cluster
 from tests.api.http.harness.scrapes import Scraped
@@ -13,6 +14,7 @@ from tests.waiting import until
 from wire.errors import RefusedError
 
 CLUSTER = "/v3/clusters/-"
+T0 = TopicPartition("t", 0)
 
 
 async def trim(api, offset):
@@ -75,18 +77,24 @@ async def test_retention_counts_once_and_its_notice_ends(tmp_path, monkeypatch):
         assert (node.health().notices, counts(node)) == ([], {"stopped": 1})
 
 
-async def test_a_long_idle_group_raises_no_alert(tmp_path, monkeypatch):
+async def test_idle_group_and_a_topic_that_a_group_has_left_raise_no_alert(tmp_path):
     async with group_cluster(tmp_path, size=1) as api:
         (node,) = api.cluster.running_nodes
         await api.ready("t", 1)
+        await api.ready("new", 1)
         await api.produce("t", 0, *"abc")
-        await commit(api, "idle", 0)
-        await commit(api, "active", 0)
-        monkeypatch.setattr(node.groups.shard("idle").groups["idle"], "active_times_ms", lambda: iter([0]))
+        for name in ("idle", "moved", "active"):
+            await commit(api, name, 0)
+        await api.commit("moved", {("new", 0): 0})
+        for name in ("idle", "moved"):
+            offsets = node.groups.group(name).offsets
+            offsets.commit(T0, offsets.get(T0)._replace(commit_timestamp_ms=node.clock.wall_ms() - LONG_IDLE_MS))
         await trim(api, 2)
         await until(lambda: counts(node))
         assert counts(node) == {"active": 2}
-        async with asyncio.timeout(30):  # a scrape reports the lags that an earlier one has asked for
-            while not (scraped := await Scraped.all(api)).sum("kafka_consumergroup_lag", consumergroup="active"):
-                pass
-        assert scraped.sum("kafka_consumergroup_lag", consumergroup="idle") is None
+        await node.coordinators.standstill_watch.take_round()
+        scraped = await Scraped.all(api)
+        lags = {
+            name: scraped.sum("kafka_consumergroup_lag", consumergroup=name) for name in ("idle", "moved", "active")
+        }
+        assert lags == {"idle": None, "moved": 0, "active": 3}

@@ -112,6 +112,8 @@ def test_a_report_fits_the_screen(space):
         "oldest_age_ms": 10**12,
         "stalled_ms": None,
         "stuck_count": 1,
+        "unattended_count": 0,
+        "is_lower_bound": False,
     }
     report = {
         "healthy": False,

@@ -6,8 +6,8 @@ import { changeOf } from "./consequences.js";
 import { openForm } from "./dialog.js";
 import { badge, element, pageHead, show, trail } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
-import { count, duration } from "./format.js";
-import { growthText, pointsOf } from "./lags.js";
+import { count, counted, duration } from "./format.js";
+import { growthText, LAG_COLUMNS, lagText, overdueBadge, pointsOf, waitText } from "./lags.js";
 import { notice } from "./notices.js";
 import { resetOffsets } from "./offset_reset.js";
 import { call } from "./request.js";
@@ -96,15 +96,8 @@ export function openGroup(root, route, group) {
         isWide: true,
         order: (one) => one.log_end_offset,
       },
-      { title: "Lag", cell: (one) => count(one.lag), isNumber: true, order: (one) => one.lag },
-      {
-        title: "Oldest",
-        cell: (one) => waitText(one.oldest_age_ms),
-        isNumber: true,
-        width: "85px",
-        order: (one) => one.oldest_age_ms,
-        hint: "The age of the oldest unread record",
-      },
+      { ...LAG_COLUMNS.lag, width: undefined },
+      LAG_COLUMNS.oldest,
       {
         title: "Stalled",
         cell: (one) => element("span", { class: isStuck(one) && "warning-text" }, waitText(one.stalled_ms)),
@@ -151,11 +144,11 @@ export function openGroup(root, route, group) {
     if (facts.type === "SHARE") return route.go(queueAddress(group), { isRedirect: true });
     const { data, unanswered = [] } = await call("listKafkaConsumerLags", { group }, asked);
     lags = data;
-    const total = unanswered.length > 0 ? null : lags.reduce((sum, one) => sum + (one.lag ?? 0), 0);
+    const total = unanswered.length > 0 ? null : totalLag(lags);
     looks.push({ at: Date.now(), total, lags: new Map(lags.map((one) => [keyOf(one), one.lag])) });
     if (looks.length > LOOKS_KEPT) looks.shift();
     showFigures(facts, total);
-    show(stuck, stuckNotice(lags.filter(isStuck)));
+    show(stuck, stuckNotice(lags.filter(isStuck)), goneNotice(lags));
     table.setRows(lags);
     show(members, readers.length > 0 && memberList(readers, lags));
     return unanswered;
@@ -178,8 +171,8 @@ export function openGroup(root, route, group) {
     show(
       figures,
       tiles([
-        ["State", stateBadge(facts.state)],
-        ["Lag", count(total), "Consumer lag: records that the group has not read yet"],
+        ["State", overdueBadge(lags.some(isStuck), lags.some(isUnattended)) || stateBadge(facts.state)],
+        ["Lag", lagText(total, lags.some(isLowerBound)), "Consumer lag: records that the group has not read yet"],
         ["Oldest unread", waitText(oldestAge(lags)), "The age of the oldest record that the group has not read yet"],
         ["Change/s", growthText(perSecond)],
         [
@@ -226,14 +219,22 @@ export function openGroup(root, route, group) {
 
 const keyOf = (one) => `${one.partition_id}/${one.topic_name}`;
 const isStuck = (one) => Number.isInteger(one.stuck_offset);
-const waitText = (ms) => (ms < 1000 && ms !== null ? "0 s" : duration(ms));
+const isUnattended = (one) => one.is_unattended;
+const isLowerBound = (one) => one.is_lower_bound;
+
+/** The sum of the known lags, or null instead of a 0 that may be false. */
+function totalLag(lags) {
+  const total = lags.reduce((sum, one) => sum + (one.lag ?? 0), 0);
+  return total === 0 && lags.some((one) => one.lag === null) ? null : total;
+}
 
 /** The greatest age of the partitions' oldest records; null if a partition that is or may be behind has none. */
 function oldestAge(lags) {
   const known = lags.filter((one) => Number.isInteger(one.oldest_age_ms));
   const mayWait = (one) => one.lag > 0 || one.stalled_ms > 0 || one.log_end_offset === null;
   const isLacking = lags.some((one) => one.oldest_age_ms === null && mayWait(one));
-  return isLacking || known.length === 0 ? null : known.reduce((most, one) => Math.max(most, one.oldest_age_ms), 0);
+  const oldest = known.reduce((most, one) => Math.max(most, one.oldest_age_ms), 0);
+  return isLacking || known.length === 0 || (oldest === 0 && known.length < lags.length) ? null : oldest;
 }
 
 function stuckNotice(lags) {
@@ -245,6 +246,16 @@ function stuckNotice(lags) {
   const more = lags.length > STUCK_NAMED_MAX ? ` and ${count(lags.length - STUCK_NAMED_MAX)} more` : "";
   const advice = ". Records wait, and the commit does not move. The consumer's log may say why.";
   return lags.length > 0 && notice("warning", element("span", {}, "The group is stuck in ", ...links, more, advice));
+}
+
+function goneNotice(lags) {
+  const waiting = counted(lags.filter(isUnattended).length, "partition");
+  const advice =
+    "Start its consumers. If you have stopped them on purpose, delete the group, or set its consumer.stuck.timeout.ms to -1.";
+  return (
+    lags.some(isUnattended) &&
+    notice("warning", `The group has no consumers any more, and records wait in ${waiting}. ${advice}`)
+  );
 }
 
 function memberList(readers, lags) {

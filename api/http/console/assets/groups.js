@@ -5,6 +5,7 @@ import { element, pageHead, show } from "./elements.js";
 import { keepLoaded } from "./figures.js";
 import { count, counted } from "./format.js";
 import { openGroup, stateBadge, typeText } from "./group_page.js";
+import { lagText, overdueBadge, waitText } from "./lags.js";
 import { createLazyCells } from "./lazy_cells.js";
 import { call } from "./request.js";
 import { debounce } from "./store.js";
@@ -32,7 +33,12 @@ function openList(root, route) {
     value: route.query.get("search") ?? "",
     oninput: debounce(showRows, 60),
   });
-  const lagCell = createLagCells(ending.signal);
+  const summaryCell = createSummaryCells(ending.signal);
+  const stateCell = (group) =>
+    summaryCell(
+      group,
+      (one) => overdueBadge(one?.stuck_count > 0, one?.unattended_count > 0) || stateBadge(group.state),
+    );
   const table = createTable({
     label: "Consumer groups",
     identity: ["consumer_group_id"],
@@ -44,7 +50,7 @@ function openList(root, route) {
         cell: (group) => element("a", { href: groupAddress(group.consumer_group_id) }, group.consumer_group_id),
         order: (group) => group.consumer_group_id,
       },
-      { title: "State", cell: (group) => stateBadge(group.state), order: (group) => group.state, width: "110px" },
+      { title: "State", cell: stateCell, order: (group) => group.state, width: "110px" },
       { title: "Type", cell: typeText, order: typeText, isWide: true, width: "140px" },
       {
         title: "Members",
@@ -56,10 +62,17 @@ function openList(root, route) {
       },
       {
         title: "Lag",
-        cell: lagCell,
+        cell: (group) => summaryCell(group, (one) => lagText(one?.total_lag ?? null, one?.is_lower_bound)),
         isNumber: true,
-        width: "100px",
+        width: "90px",
         hint: "Consumer lag: records that the group has not read yet",
+      },
+      {
+        title: "Oldest",
+        cell: (group) => summaryCell(group, (one) => waitText(one?.oldest_age_ms)),
+        isNumber: true,
+        width: "85px",
+        hint: "The age of the oldest unread record",
       },
       {
         title: "Coordinator",
@@ -93,16 +106,13 @@ function openList(root, route) {
   };
 }
 
-function createLagCells(signal) {
-  const readLag = (group) =>
-    call("getKafkaConsumerGroupLagSummary", { group }, { signal }).then(
-      (one) => one.total_lag,
-      () => null,
-    );
+/** Returns `cell(group, draw)`, where `draw` gets the group's lag summary, or null if the request has failed. */
+function createSummaryCells(signal) {
+  const readSummary = (group) => call("getKafkaConsumerGroupLagSummary", { group }, { signal }).catch(() => null);
   const cell = createLazyCells({
-    read: (groups) => Promise.all(groups.map(readLag)),
+    read: (groups) => Promise.all(groups.map(readSummary)),
     together: LAGS_AT_ONCE,
     freshMs: LAG_FRESH_MS,
   });
-  return (group) => cell(group.consumer_group_id, count);
+  return (group, draw) => cell(group.consumer_group_id, draw);
 }

@@ -2,8 +2,8 @@
 
 import { groupAddress, topicAddress } from "./addresses.js";
 import { sparkline } from "./chart.js";
-import { element } from "./elements.js";
-import { count, rate } from "./format.js";
+import { badge, element } from "./elements.js";
+import { count, duration, rate } from "./format.js";
 import { notice } from "./notices.js";
 
 const TREND_MS = 120_000;
@@ -44,11 +44,31 @@ export function missingGroups({ is_complete }) {
   return !is_complete && notice("warning", "Groups may be missing here: one of their coordinators does not respond.");
 }
 
+/** A lag in records. The node sends null instead of a 0 that may be false. */
+export function lagText(lag, isLowerBound) {
+  if (lag === null) return "unknown";
+  return isLowerBound ? `≥ ${count(lag)}` : count(lag);
+}
+
+export const waitText = (ms) => (Number.isInteger(ms) && ms < 1000 ? "0 s" : duration(ms ?? null));
+
+/** The mark of a group for which records have waited too long, or false. */
+export function overdueBadge(isStuck, isUnattended) {
+  return isStuck ? badge("stuck", "bad") : Boolean(isUnattended) && badge("gone", "warning");
+}
+
+export const isOverdue = (one) => Boolean(one.is_stuck || one.is_unattended);
+
+function groupCell(one) {
+  const link = element("a", { href: groupAddress(one.consumer_group_id) }, one.consumer_group_id);
+  return isOverdue(one) ? element("span", {}, overdueBadge(one.is_stuck, one.is_unattended), " ", link) : link;
+}
+
 /** Columns for tables of lags. */
 export const LAG_COLUMNS = {
   group: {
     title: "Group",
-    cell: (one) => element("a", { href: groupAddress(one.consumer_group_id) }, one.consumer_group_id),
+    cell: groupCell,
     order: (one) => one.consumer_group_id,
   },
   topic: {
@@ -59,17 +79,26 @@ export const LAG_COLUMNS = {
   line: { title: "", cell: (one) => sparkline(pointsOf(one)), width: "100px", isWide: true },
   lag: {
     title: "Lag",
-    cell: (one) => count(one.lag),
+    cell: (one) => lagText(one.lag, one.is_lower_bound),
     isNumber: true,
     width: "100px",
     order: (one) => one.lag,
     hint: "Consumer lag: records that the group has not read yet",
+  },
+  oldest: {
+    title: "Oldest",
+    cell: (one) => waitText(one.oldest_age_ms),
+    isNumber: true,
+    width: "85px",
+    order: (one) => one.oldest_age_ms ?? null,
+    hint: "The age of the oldest unread record",
   },
   growth: {
     title: "Change/s",
     cell: (one) => growthText(growthOf(one), isFallingBehind(one)),
     isNumber: true,
     width: "85px",
+    isWide: true,
     order: growthOf,
     hint: "The change of the lag in the last two minutes",
   },

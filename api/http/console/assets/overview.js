@@ -6,7 +6,7 @@ import { element, pageHead, pane, show } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { bytes, count, duration, rate } from "./format.js";
 import { createTroubles, createVerdict, health } from "./health.js";
-import { isFallingBehind, LAG_COLUMNS, missingGroups } from "./lags.js";
+import { isFallingBehind, isOverdue, LAG_COLUMNS, missingGroups } from "./lags.js";
 import { errorNotice, notice } from "./notices.js";
 import { createQueueTable } from "./queue_states.js";
 import { call } from "./request.js";
@@ -216,27 +216,30 @@ function createBusiestTopics() {
   return { root, end: keepLoaded(problem, load, RATES_MS).end };
 }
 
+const mayLag = (one) => one.lag ?? (one.is_lower_bound || one.samples.some((sample) => sample.lag > 0));
+const urgencyOf = (one) => 2 * isOverdue(one) + isFallingBehind(one);
+
 function createLaggingGroups() {
   const problem = element("div");
   const missing = element("div");
-  const { group, topic, line, lag, growth } = LAG_COLUMNS;
+  const { group, topic, lag, oldest, growth } = LAG_COLUMNS;
   let latest = null; // the promise of the latest response
   const table = createTable({
     label: "Consumer lag",
     identity: ["consumer_group_id", "topic_name"],
     empty: "No group has lag",
-    columns: [group, { ...topic, isWide: true }, line, lag, growth],
+    columns: [group, { ...topic, isWide: true }, lag, oldest, growth],
   });
 
-  /** Those that fall behind come first: a large lag that shrinks needs no help. One that is unknown now stays listed. */
+  /** Those that are stuck or fall behind come first: a large lag that shrinks needs no help. Unknown ones are listed too. */
   async function load(signal) {
     const answer = await (latest = call("listKraftConsumerLags", { seconds: 600, limit: LAGS_ASKED }, { signal }));
-    const lagging = answer.data.filter((one) => one.lag ?? one.samples.some((sample) => sample.lag > 0));
+    const lagging = answer.data.filter(mayLag);
     const queues = lagging.length > 0 ? await call("listKraftShareGroups", {}, { signal }).catch(() => null) : null;
     const listedBelow = new Set(queues?.data.map((one) => one.share_group_id));
     const behind = lagging.filter((one) => !listedBelow.has(one.consumer_group_id));
     show(missing, missingGroups(answer));
-    table.setRows(behind.sort((one, other) => isFallingBehind(other) - isFallingBehind(one)).slice(0, ROWS));
+    table.setRows(behind.sort((one, other) => urgencyOf(other) - urgencyOf(one)).slice(0, ROWS));
     return answer.unanswered;
   }
 

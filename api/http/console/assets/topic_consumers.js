@@ -21,7 +21,7 @@ export function createConsumersTab({ topic, route }) {
   const problem = element("div");
   const missing = element("div");
   const chart = createChart({ title: "Lag", format: count, isWhole: true });
-  const { group, line, lag, growth } = LAG_COLUMNS;
+  const { group, line, lag, oldest, growth } = LAG_COLUMNS;
   const table = createTable({
     label: "Consumers",
     identity: ["consumer_group_id"],
@@ -47,6 +47,7 @@ export function createConsumersTab({ topic, route }) {
       },
       line,
       lag,
+      oldest,
       growth,
       { ...DEAD_COLUMN, isWide: true, hint: "The dead letters of a queue, from all its topics" },
     ],

@@ -48,6 +48,7 @@ def lines(answer):
 
 async def take_samples(api, at_ms):
     for node in api.cluster.nodes:
+        await node.node.coordinators.standstill_watch.take_round()
         await node.http._app[LAG_HISTORY].take_samples(at_ms)
 
 
@@ -65,11 +66,12 @@ async def test_any_node_lists_all_lags_the_largest_first(api):
 
 async def test_a_member_that_has_committed_nothing_reads_the_topic_with_an_unknown_lag(api):
     await api("POST", "/consumers/new", json={"name": "i"})
-    await api("POST", "/consumers/new/instances/i/subscription", json={"topics": ["u"]})
+    await api("POST", "/consumers/new/instances/i/subscription", json={"topics": ["t"]})
     coordinator = api.cluster.running_nodes[api.coordinator("new") - 1]
     await until(lambda: (group := coordinator.groups.group("new")) and group.state == "Stable")
     (one,) = (await lags(api, "group=new"))["data"]
-    assert (one["topic_name"], one["lag"], one["members_count"], one["state"]) == ("u", None, 1, "STABLE")
+    assert (one["topic_name"], one["lag"], one["members_count"], one["state"]) == ("t", None, 1, "STABLE")
+    assert one["is_lower_bound"]
     await api("DELETE", "/consumers/new/instances/i")
 
 
@@ -86,11 +88,13 @@ async def test_the_samples_of_the_last_hour_are_kept(api):
     assert len(history.samples(("a", "u"), since_ms=0)) == 2, "older ones take no memory"
 
 
-async def test_beyond_the_bounds_the_largest_lags_have_a_history_and_all_their_last_sample(api, monkeypatch):
+async def test_beyond_the_bounds_the_largest_lags_have_a_history_and_all_show_the_last_round(api, monkeypatch):
     monkeypatch.setattr(lag_history, "SERIES_MAX", 1)
-    monkeypatch.setattr(topic_lags, "TOPICS_AT_ONCE", 1)
+    monkeypatch.setattr(topic_lags, "REFRESHED_MAX", 1)
     await take_samples(api, SystemClock().wall_ms())
     before = lines(await lags(api, "topic=u"))[0][2]
+    watch = api.cluster.running_nodes[api.coordinator("a") - 1].coordinators.standstill_watch
+    monkeypatch.setattr(watch, "take_round", lambda: asyncio.sleep(0, 1.0))
     await api.produce("u", 0, "x")
     found = (await lags(api, "group=a&seconds=3600"))["data"]
     assert [(one["lag"], bool(one["samples"])) for one in found] == [(30, True), (before, False)]

@@ -20,7 +20,7 @@ FAILED_JOBS = "kraft_share_group_failed_jobs_total"
 STUCK = "kraft_consumer_group_stuck_partitions"
 QUEUE = {"sharegroup": "q", "topic": "t"}
 WITH_OWN_ALERT = {"no_leader", "too_few_in_sync", "under_replicated", "transaction_hangs", "disk_slow", "follower_slow"}
-WITH_OWN_ALERT |= {"certificate_expires", "certificate_expires_notice", "group_stuck"}
+WITH_OWN_ALERT |= {"certificate_expires", "certificate_expires_notice", "group_stuck", "group_gone"}
 
 
 class Story:
@@ -213,6 +213,9 @@ STORIES = {
     .add(STUCK, lambda minute: 1 if minute < 3 else None, 1, consumergroup="g", topic="t")
     .add(STUCK, lambda minute: 1 if minute > 4 else None, 2, consumergroup="g", topic="t")
     .condition("group_stuck", 1, is_named=False),
+    "a service is gone": Story("ConsumerGone", minutes=6)
+    .add("kraft_consumer_group_unattended_partitions", 1, 1, consumergroup="g", topic="t")
+    .condition("group_gone", 1, is_named=False),
     "workers stop": lasting("JobOld", "kraft_share_group_oldest_job_age_seconds", 901, **QUEUE),
     "a paused queue has old jobs": paused_queue(retention_s=7200, age_s=3600),
     "a paused queue keeps its jobs for ever": paused_queue(retention_s=float("inf"), age_s=10**8),

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
-from api.http.metrics import group_series
+from broker.groups.lag import watch
 from tests.api.http.harness.prometheus import Dashboard, Prometheus
 from tests.api.http.harness.queues import HttpQueue
 from tests.api.http.harness.real_groups import group_cluster
@@ -31,7 +31,7 @@ async def work(bootstrap):
 @pytest.mark.long
 async def test_every_panel_shows_data_and_alerts_fire_when_a_node_is_gone(tmp_path, monkeypatch):
     skip_without("prometheus")
-    monkeypatch.setattr(group_series, "PAUSE_S", 0.05)
+    monkeypatch.setattr(watch, "PAUSE_S", 0.05)
     async with group_cluster(tmp_path, settings=["default.replication.factor=3"]) as api:
         await api.ready("orders", 3, replicas=3)
         queue = await HttpQueue(api).create("job", replicas=3)

@@ -14,6 +14,7 @@ from api.http.groups.lag_history import LAG_HISTORY
 from api.http.metrics import group_series, partition_series, share_series
 from api.http.metrics import scrape as scraping
 from api.http.metrics.exposition import Family, labels_of
+from broker.groups.lag import watch
 from broker.replication import replica_role
 from runtime.tls.expiry import Lifetime
 from tests.api.http.harness.queues import HttpQueue
@@ -33,13 +34,13 @@ PROMETHEUS = {"Accept": "application/openmetrics-text;version=1.0.0,text/plain;v
 
 @pytest.fixture
 async def api(tmp_path, monkeypatch):
-    monkeypatch.setattr(group_series, "PAUSE_S", 0.05)
+    monkeypatch.setattr(watch, "PAUSE_S", 0.05)
     async with group_cluster(tmp_path) as made:
         yield made
 
 
 async def scraped_with_lags(api, count):
-    """Scrape until the lags, which are gathered in the background from the first scrape on, have so many series."""
+    """Scrape until the lags, which are gathered in the background, have so many series."""
     async with asyncio.timeout(60):
         while True:
             found = await Scraped.all(api)
@@ -258,7 +259,10 @@ async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
         await api.cluster.members[api.coordinator("g")].node.coordinators.standstill_watch.take_round()
     found = await scraped_with_lags(api, 1)
     served = names_of(found, "", but="?")
-    served |= {"kraft_consumer_group_stuck_partitions"}  # no group is stuck
+    served |= {
+        "kraft_consumer_group_stuck_partitions",
+        "kraft_consumer_group_unattended_partitions",
+    }  # no group is stuck
     served |= {f"{REQUESTS}_totaltimems", f"{REQUESTS}_errors_total"}  # no Kafka client has asked
     served |= {"kraft_store_checkpoint_age_seconds", "kraft_store_checkpoint_interval_seconds"}  # there is no store
     for name in ("dashboard.json", "alerts.yml"):

@@ -46,8 +46,8 @@ def test_a_consumer_that_was_stopped_is_never_stuck():
     assert stuck_minutes(range(120), is_attended=lambda minute: minute < 2) == []
 
 
-def test_a_consumer_that_crashes_every_six_minutes_is_stuck_from_its_first_start_after_the_timeout():
-    assert stuck_minutes(range(30), is_attended=lambda minute: minute % 6 == 0) == list(range(18, 30))
+def test_a_consumer_that_crashes_every_six_minutes_is_stuck_after_the_timeout():
+    assert stuck_minutes(range(30), is_attended=lambda minute: minute % 6 == 0) == list(range(15, 30))
 
 
 def test_a_consumer_that_hangs_and_drops_out_after_five_minutes_is_stuck_for_a_day():

@@ -1,11 +1,13 @@
 """Which consumers make a partition stuck (G8), on a real node. The tests take the rounds, and move their clock."""
 
 import asyncio
+import re
 from contextlib import closing
 
 import pytest
 
 from api.http.consumers.instances import INSTANCES
+from api.http.groups.lag_history import LAG_HISTORY
 from broker.groups.lag import unread_records, watch
 from broker.groups.lag.start_offsets import StartOffsets
 from tests.api.kafka.harness.group_requests import coordinator
@@ -195,6 +197,68 @@ async def test_an_http_consumer_that_assigns_its_partitions_is_stuck(scene):
     await scene.post("/consumers/g", {"name": "i"})
     await scene.post("/consumers/g/instances/i/assignments", {"partitions": [{"topic": "t", "partition": 0}]})
     assert "stuck in t-0 at offset 2" in await scene.after(16)
+
+
+async def figures_of(scene):
+    """Return the group's lag, as its row, its summary, the list of all lags, the history and the metrics have it."""
+    await scene.watch.take_round()
+    await scene.site.cluster.nodes[0].http._app[LAG_HISTORY].take_samples(scene.wall_ms())
+    (row,) = (await scene.site.http("GET", "/consumer-groups/g/lags"))["data"]
+    summary = await scene.site.http("GET", "/consumer-groups/g/lag-summary")
+    (of_topic,) = (await scene.site.http("GET", "/consumer-lags?seconds=60"))["data"]
+    async with scene.site.cluster.client.get(scene.site.cluster.url("/metrics")) as response:
+        series = re.search(r"^kafka_consumergroup_lag{.*} (\d+)$", await response.text(), re.MULTILINE)
+    lags = {
+        row["lag"],
+        summary["total_lag"],
+        of_topic["lag"],
+        of_topic["samples"][-1]["lag"],
+        series and int(series[1]),
+    }
+    bounds = {found.get("is_lower_bound", False) for found in (row, summary, of_topic)}
+    waits = {None if (age := found.get("oldest_age_ms")) is None else age > 0 for found in (row, summary, of_topic)}
+    return *lags, *bounds, *waits
+
+
+@pytest.mark.parametrize(
+    ("start", "before", "after"),
+    [
+        (EARLIEST, (3, False, True), (5, False, True)),
+        (LATEST, (0, False, False), (2, False, True)),
+        (None, (None, True, None), (2, True, True)),
+    ],
+)
+async def test_lag_without_a_commit_counts_from_the_start_and_is_never_falsely_0(scene, start, before, after):
+    await scene.beat(0)
+    if start is not None:
+        await scene.begin_at(start)
+    assert await figures_of(scene) == before
+    await scene.site.write(records(b"d", b"e", age_ms=1_000))
+    assert await figures_of(scene) == after
+    await scene.beat(-1)
+    assert await figures_of(scene) == after
+    reset = await scene.site.http("POST", "/consumer-groups/g/offsets:reset", json={"to": "latest", "dry_run": True})
+    assert [row["skipped_count"] for row in reset["data"]] == [5 if start is None else after[0]]
+
+
+async def test_service_that_is_gone_is_marked_until_its_topic_is_removed(scene):
+    await scene.site.commit("g", 3)
+    await scene.beat(0)
+    await scene.after(17)
+    await scene.beat(-1)
+    await scene.site.write(records(b"d"))
+    await scene.after(16)
+    assert [finding.condition.label for finding in scene.node.health().findings] == ["group_gone"]
+    (row,) = (await scene.site.http("GET", "/consumer-groups/g/lags"))["data"]
+    (of_topic,) = (await scene.site.http("GET", "/consumer-lags"))["data"]
+    summary = await scene.site.http("GET", "/consumer-groups/g/lag-summary")
+    assert (row["is_unattended"], of_topic["is_unattended"], summary["unattended_count"]) == (True, True, 1)
+    async with scene.site.cluster.client.get(scene.site.cluster.url("/metrics")) as response:
+        assert 'kraft_consumer_group_unattended_partitions{consumergroup="g",topic="t"} 1' in await response.text()
+    partitions = [{"topic_name": "t", "partition_id": 0}]
+    await scene.site.http("POST", "/consumer-groups/g/offsets:delete", json={"partitions": partitions})
+    await scene.after(1)
+    assert (scene.node.health().notices, (await scene.site.http("GET", "/consumer-lags"))["data"]) == ([], [])
 
 
 async def test_groups_beyond_the_limit_are_counted(scene, monkeypatch):
