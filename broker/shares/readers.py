@@ -11,13 +11,15 @@ from uuid import UUID
 from msgspec import Struct
 
 from broker.calls.messages import BrokerCall
+from broker.groups.lag.standstill import PartitionLags
 from broker.groups.share.settings import Presets
 from broker.shares.context import ShareContext
 from broker.steps import Pace
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Container
 
+    from broker.groups.group import Group
     from broker.groups.shard import GroupShard
     from broker.groups.share.group import ShareGroup
     from broker.shares.coordinator_driver import PartitionView, ShareCoordinatorDriver
@@ -57,6 +59,8 @@ class ReadingGroup(Struct, frozen=True):
     group_id: str
     offsets: dict[str, dict[int, int]]
     """The committed offsets by topic and partition, for the same topics as in `ReadingQueue`."""
+    lags: PartitionLags = []
+    """Only if the group itself was asked for."""
 
 
 class Readers(Struct, frozen=True):
@@ -82,6 +86,7 @@ async def list_readers(
     shards = context.groups.shards()
     pace = Pace()
     groups = []
+    named = []
     queues = []
     for shard in shards:
         for group in list(shard.groups.values()):
@@ -89,16 +94,28 @@ async def list_readers(
             if (queue := shard.core.shares.groups.get(group.group_id)) is not None:
                 if is_named or not call.topic_ids.isdisjoint(queue.states) or _letter_topic(context, queue) in names:
                     queues.append((shard, queue))
-            elif offsets := {
-                name: {index: committed.offset for index, committed in of_topic.items()}
-                for name, of_topic in group.offsets.by_topic.items()
-                if is_named or name in names
-            }:
+            elif is_named:
+                named.append(group)
+            elif offsets := _offsets(group, names):
                 groups.append(ReadingGroup(group.group_id, offsets))
             await pace.pause_if_due()
+    lags = await context.groups.measure_lags(named)
+    groups += await pace.collect(
+        ReadingGroup(group.group_id, _offsets(group, group.offsets.by_topic), lags[group.group_id])
+        for group in named
+        if lags[group.group_id]
+    )
     views = await _inspect(coordinator(), queues) if queues else []
     described = (_describe(context, call, *queue, own) for queue, own in zip(queues, views, strict=True))
     return Readers([shard.replica.partition for shard in shards], await pace.collect(described), groups)
+
+
+def _offsets(group: "Group", topics: "Container[str]") -> dict[str, dict[int, int]]:
+    return {
+        name: {index: committed.offset for index, committed in of_topic.items()}
+        for name, of_topic in group.offsets.by_topic.items()
+        if name in topics
+    }
 
 
 async def _inspect(

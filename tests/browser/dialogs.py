@@ -181,6 +181,10 @@ DIALOGS = {
         "group_page.js", group, "groups?group=NAME", ("Delete group",), "Delete group", "NAME is deleted",
         {}, "NAME", lambda node, name: commit(node, name, 0), "3 unread records",
     ),
+    "remove-topic": Dialog(
+        "group_page.js", group, "groups?group=NAME", ("Remove topic",), "Delete offsets", "in NAME are deleted",
+        {"Topic": "NAME"}, "NAME", lambda node, name: commit(node, name, 0), "3 unread records",
+    ),
     "delete-queue": Dialog(
         None, waiting_job, "queues?queue=NAME&show=settings", ("Delete queue",), "Delete queue", "NAME is deleted",
         {}, "NAME", add_records, "4 unfinished jobs",

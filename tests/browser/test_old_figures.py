@@ -8,7 +8,7 @@ import pytest
 from playwright.async_api import expect
 
 from tests.browser import dialogs
-from tests.browser.controls import button, figure
+from tests.browser.controls import figure
 from tests.browser.messages_page import address, create, rows, text, write
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
@@ -90,6 +90,4 @@ async def test_each_page_names_what_a_response_lacks(tab, cluster):
         await tab.route(re.compile(rf"/v3/.*/{ending}(\?|$)"), lack_a_part)
         await tab.goto(f"{address(cluster)}/{page}")
         await expect(tab.locator("main"), f"{page}: {ending}").to_contain_text("broker 2")
-    await button(tab, "Delete group").click()
-    await expect(tab.get_by_role("dialog")).to_contain_text("an unknown number of unread records")
     await tab.unroute_all(behavior="ignoreErrors")

@@ -113,3 +113,25 @@ async def test_groups_with_members_or_of_mirrored_topics_stay(api, delete):
     code, said = await delete("--matching", "e-.*", "-y")
     assert (code, await existing(api, "e-")) == (0, ["e-mirrored", "e-used"])
     assert "it reads the mirrored topic copy. Keeping e-used: it has members." in said
+
+
+async def test_topic_option_deletes_only_the_offsets_of_a_topic_that_no_member_reads(api, delete):
+    await api.ready("old", 2)
+    await api.produce("old", 1, "a", "b")
+    await create(api, "moved")
+    await create(api, "moved", topic="old")
+    await create(api, "moved-queue", topic="old", kind="share")
+    await api("POST", "/consumers/moved", json={"name": "i"})
+    await api("POST", "/consumers/moved/instances/i/subscription", json={"topics": ["t"]})
+    await until(lambda: api.cluster.running_nodes[0].groups.group("moved").state == "Stable")
+
+    assert "still reads topic t" in (await delete("moved", "-t", "t"))[1]
+    assert "is a queue" in (await delete("moved-queue", "-t", "old"))[1]
+    assert (await delete("moved", "other", "-t", "old"))[0] == 2
+    code, said = await delete("moved", "-t", "old")
+    assert (code, "has offsets in 2 of these partitions, and 2 unread records" in said) == (0, True)
+    offsets = (await api("GET", f"{C}/consumer-groups/moved/offsets")).body["data"]
+    assert {row["topic_name"] for row in offsets} == {"t"}
+    assert "has no offsets in topic old" in (await delete("moved", "-t", "old"))[1]
+    assert (await delete("moved", "-t", "old", "--if-exists"))[0] == 0
+    await api("DELETE", "/consumers/moved/instances/i")

@@ -6,7 +6,7 @@ running consumer would overwrite the offsets with its next commit.
 Invariant: a commit changes all offsets or none, and is answered after all in-sync replicas have it (acks=all).
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar
 
@@ -29,6 +29,9 @@ from api.http.protocol.group_errors import (
 )
 from api.http.protocol.long_lists import ListReply
 from api.http.routing.consequences import (
+    GroupDeletion,
+    Proposal,
+    ProposedRequest,
     always,
     loss_now,
 )
@@ -279,13 +282,19 @@ def _members_count(received: GroupRequest) -> int:
     return 0 if group is None else len(group.members)
 
 
+async def _deletion_consequences(proposed: ProposedRequest) -> AsyncIterator[Proposal]:
+    wanted = await proposed.body(GroupOffsetDeletion)
+    only = frozenset((entry.topic_name, entry.partition_id) for entry in wanted.partitions)
+    yield GroupDeletion(proposed.parameters["group"], only)
+
+
 @route(
     "POST",
     GROUP + "/offsets:delete",
     "deleteKafkaConsumerGroupOffsets",
     needs=(on_group(Operation.DELETE), on_topic(Operation.READ, NamedIn.BODY)),
     second_copy=SecondCopy.FINDS_IT_DONE,
-    consequences=always(loss_now("Without these offsets, consumers will skip records or read them again.")),
+    consequences=_deletion_consequences,
     via=at_coordinator,
     example={"partitions": [{"topic_name": "orders", "partition_id": 0}]},
     errors={409: "a member of the group is subscribed to the topic"},

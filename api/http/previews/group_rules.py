@@ -1,17 +1,17 @@
 """The consequences of deleting a consumer group or a queue. Its records stay, so neither needs a confirmation."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 
 from api.http.previews.record_rules import caused_by
 from api.http.previews.usage import (
     Bounds,
     may_describe_group,
     may_describe_topic,
-    partitions_of,
     read_bounds,
     read_usage,
 )
 from api.http.routing.consequences import Consequence, GroupDeletion, loss_now
+from broker.groups.lag.standstill import total_lag
 from broker.node import Node
 from broker.shares.readers import ReadingGroup, ReadingQueue
 from broker.steps import Pace
@@ -23,18 +23,16 @@ async def judge_group_deletions(node: Node, proposals: Sequence[GroupDeletion]) 
     proposals = [proposal for proposal in proposals if may_describe_group(proposal.group_id)]
     usage = await read_usage(node, group_ids=(proposal.group_id for proposal in proposals))
     image = node.image
-    names = {name for group in usage.groups.values() for name in group.offsets}
-    read = {*partitions_of(filter(None, map(image.topic, names)))}
-    read.update((each.topic_id, each.partition) for queue in usage.queues.values() for each in queue.partitions)
+    read = {(each.topic_id, each.partition) for queue in usage.queues.values() for each in queue.partitions}
     bounds = await read_bounds(node, read)
     found = []
     pace = Pace()
     for proposal in proposals:
         name = proposal.group_id
-        if name in usage.queues:
+        if name in usage.queues and proposal.only is None:
             found += caused_by([proposal], _of_queue(image, bounds, usage.queues[name]))
         elif name in usage.groups:
-            found += caused_by([proposal], [_of_consumer_group(image, bounds, usage.groups[name])])
+            found += caused_by([proposal], [_of_consumer_group(usage.groups[name], proposal.only)])
         elif not usage.knows(name):
             sentence = f"Could not count the offsets or jobs of group {name}, because its coordinator does not respond."
             found += caused_by([proposal], [loss_now(sentence, unfinished_jobs=None)])
@@ -42,24 +40,25 @@ async def judge_group_deletions(node: Node, proposals: Sequence[GroupDeletion]) 
     return found
 
 
-def _of_consumer_group(image: Image, bounds: Bounds, group: ReadingGroup) -> Consequence:
-    """Count the unread records of the group's topics. A partition without a commit is unread from its start."""
-    topics = [topic for topic in map(image.topic, filter(may_describe_topic, group.offsets)) if topic is not None]
-    unread_count = 0
-    is_known = len(topics) == len(group.offsets)
-    for topic in topics:
-        for index in range(len(topic.partitions)):
-            if (counts := bounds.get((topic.topic_id, index))) is None:
-                is_known = False
-            else:
-                position = max(counts.start_offset, group.offsets[topic.name].get(index, 0))
-                unread_count += max(0, counts.end_offset - position)
-    partitions = counted(sum(len(group.offsets[topic.name]) for topic in topics), "partition")
-    unread = counted(unread_count, "unread record") if is_known else "an unknown number of unread records"
+def _of_consumer_group(group: ReadingGroup, only: Container[tuple[str, int]] | None) -> Consequence:
+    """Word the group's lag, which is the one that its lag routes show."""
+    lags = {partition: lag for partition, lag in group.lags if only is None or partition in only}
+    visible = set(filter(may_describe_topic, {partition.topic for partition in lags}))
+    total = total_lag(lag if partition.topic in visible else None for partition, lag in lags.items())
+    unread_count = None
+    if total is None or total.lag is None:
+        unread = "an unknown number of unread records"
+    elif total.is_lower_bound:
+        unread = f"at least {counted(total.lag, 'unread record')}"
+    else:
+        unread_count = total.lag
+        unread = counted(unread_count, "unread record")
+    offsets_count = sum(name in visible and index in group.offsets.get(name, ()) for name, index in lags)
+    where = counted(offsets_count, "partition") if only is None else f"{offsets_count:,} of these partitions"
     return loss_now(
-        f"Group {group.group_id} has offsets in {partitions}, and {unread}. Without its offsets, its consumers will "
+        f"Group {group.group_id} has offsets in {where}, and {unread}. Without its offsets, its consumers will "
         "skip records or read them again.",
-        unread_records=unread_count if is_known else None,
+        unread_records=unread_count,
     )
 
 

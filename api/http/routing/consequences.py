@@ -106,6 +106,8 @@ class Trimming(Proposal):
 @dataclass(frozen=True)
 class GroupDeletion(Proposal):
     group_id: str
+    only: frozenset[tuple[str, int]] | None = None
+    """The topics' names and the partitions, if a consumer group loses only its offsets there."""
 
 
 @dataclass(frozen=True)

@@ -19,6 +19,8 @@ from uuid import UUID
 
 from msgspec import Struct
 
+from broker.groups.offsets import TopicPartition
+
 ABSENCE_MS: Final = 600_000
 """How long a partition may have no consumer and still be stuck. Kubernetes restarts a crashed pod within 5 minutes."""
 HUNG_MS: Final = 240_000
@@ -68,6 +70,10 @@ class OffsetLag(NamedTuple):
     def lag(self) -> int | None:
         """The figure to show. It is None instead of a 0 that may be false."""
         return None if self.is_lower_bound and not self.known_count else self.known_count
+
+
+PartitionLags = list[tuple[TopicPartition, OffsetLag | None]]
+"""A group's lag in each of its partitions, or None where the leader has not responded."""
 
 
 def total_lag(lags: Iterable[OffsetLag | None]) -> OffsetLag | None:

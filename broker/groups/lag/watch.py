@@ -27,12 +27,12 @@ from runtime.background.backoff import wait_for_event
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
     from broker.calls.broker_calls import BrokerCalls
     from broker.groups.group import Group
     from broker.groups.host import GroupHost
-    from broker.groups.lag.standstill import Standstill
+    from broker.groups.lag.standstill import PartitionLags, Standstill
     from broker.groups.lag.unread_records import OnResponse, Question
     from broker.groups.lag.watched_group import Readers
     from broker.groups.offsets import TopicPartition
@@ -85,6 +85,7 @@ class StandstillWatch:
         """How many groups the last round has left out because of `PARTITIONS_MAX`."""
         groups.on_groups_loaded = self._is_due.set
         groups.on_last_leave.append(self._on_last_leave)
+        groups.measure_lags = self._measure_lags
         groups.on_deleted = self._on_deleted
         groups.on_offsets_deleted = self._on_offsets_deleted
 
@@ -284,6 +285,20 @@ class StandstillWatch:
             async with asyncio.timeout(REFRESH_S):
                 await self.unread_records.find(questions)
         return found
+
+    async def _measure_lags(self, groups: Sequence[Group]) -> dict[str, PartitionLags]:
+        pace = Pace()
+        asked_ms = self._node.clock.monotonic_ms()
+        wanted = [(group, dict.fromkeys(await pace.collect(self.partitions_of(group)))) for group in groups]
+        refreshed = await self.refresh(wanted)
+        lags: dict[str, PartitionLags] = {}
+        for group, partitions in wanted:
+            standstills = refreshed[group.group_id]
+            found = ((partition, standstills[partition]) for partition in partitions if partition in standstills)
+            lags[group.group_id] = await pace.collect(
+                (partition, at.offset_lag if at.observed_ms >= asked_ms else None) for partition, at in found
+            )
+        return lags
 
     def standstills_of(self, group_id: str) -> Mapping[TopicPartition, Standstill]:
         """Return the group's standstills as they were last observed, or none if this broker does not watch it."""

@@ -4,8 +4,9 @@ import { pageAddress, queueAddress, recordAddress, topicAddress } from "./addres
 import { COLOURS, createChart, lastHour } from "./chart.js";
 import { changeOf } from "./consequences.js";
 import { openForm } from "./dialog.js";
-import { badge, element, pageHead, show, trail } from "./elements.js";
+import { badge, element, field, pageHead, show, trail } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
+import { requiredSelect } from "./form.js";
 import { count, counted, duration } from "./format.js";
 import { growthText, LAG_COLUMNS, lagText, overdueBadge, pointsOf, waitText } from "./lags.js";
 import { notice } from "./notices.js";
@@ -53,6 +54,29 @@ export function groupActions(group, { topics, noun, text, onReset, onDelete }) {
     element("button", { type: "button", onclick: reset }, "Reset offsets"),
     element("button", { type: "button", class: "danger", onclick: remove }, `Delete ${noun}`),
   ];
+}
+
+/** Deletes the group's offsets in one topic. `lags` are its rows. Returns whether that was done. */
+function removeTopic(group, lags) {
+  const topics = Map.groupBy(lags, (one) => one.topic_name);
+  const unread = [...topics.keys()].filter((name) => topics.get(name).every((one) => one.consumer_id === null));
+  const topic = requiredSelect({ autofocus: true }, unread);
+  const bodyOf = (name) => ({
+    partitions: topics.get(name).map(({ topic_name, partition_id }) => ({ topic_name, partition_id })),
+  });
+  return openForm({
+    title: `Remove a topic from ${group}`,
+    action: "Delete offsets",
+    nameToType: group,
+    fields: field("Topic", topic, "Only topics that no member reads can be removed. Their records stay"),
+    watched: [topic],
+    preview: () => ({ content: false, plan: bodyOf(topic.value) }),
+    changes: (body) => [changeOf("deleteKafkaConsumerGroupOffsets", { group }, body)],
+    async submit(body) {
+      await call("deleteKafkaConsumerGroupOffsets", { group }, { body });
+      return `The offsets of ${group} in ${body.partitions[0].topic_name} are deleted.`;
+    },
+  });
 }
 
 export function openGroup(root, route, group) {
@@ -191,7 +215,7 @@ export function openGroup(root, route, group) {
     );
   }
 
-  const actions = groupActions(group, {
+  const [reset, deletion] = groupActions(group, {
     topics: () => lags.map((one) => one.topic_name),
     noun: "group",
     text: "This deletes the group's committed offsets. Its consumers then start where their settings say, such as auto.offset.reset. The group must have no members.",
@@ -201,6 +225,8 @@ export function openGroup(root, route, group) {
     },
     onDelete: () => route.go(pageAddress("groups")),
   });
+  const remove = async () => (await removeTopic(group, lags)) && loading.now();
+  const actions = [reset, element("button", { type: "button", onclick: remove }, "Remove topic"), deletion];
   route.setTitle(group);
   show(
     root,

@@ -23,7 +23,7 @@ const changes = (row) => row.old_offset !== row.new_offset || row.replayed_count
 
 /** `topics`: those that the group has committed. Returns whether the offsets were reset. */
 export function resetOffsets(group, topics) {
-  const topic = select({}, [[ALL, "All topics of the group"], ...topics], ALL);
+  const topic = select({ oninput: showTarget }, [[ALL, "All topics of the group"], ...topics], ALL);
   const target = requiredSelect({ autofocus: true, oninput: showTarget }, TARGETS);
   const number = (properties) =>
     element("input", { type: "number", required: true, max: Number.MAX_SAFE_INTEGER, ...properties });
@@ -38,6 +38,8 @@ export function resetOffsets(group, topics) {
     shift: number({ min: Number.MIN_SAFE_INTEGER }),
     offset: number({ min: 0 }),
   };
+  const partition = number({ min: 0, max: 2 ** 31 - 1, required: false, placeholder: "All" });
+  const partitionPlace = field("Partition", partition);
   const places = {
     timestamp: field("Time", inputs.timestamp, timeZone.get() ?? "Local time"),
     shift: field("Shift", inputs.shift, "-100 reads the last 100 again"),
@@ -46,6 +48,13 @@ export function resetOffsets(group, topics) {
 
   function showTarget() {
     for (const [kind, place] of Object.entries(places)) showField(place, kind === target.value);
+    showField(partitionPlace, topic.value !== ALL);
+  }
+
+  function chosenPartitions() {
+    if (topic.value === ALL) return {};
+    if (partition.value === "") return { topics: [topic.value] };
+    return { partitions: [{ topic_name: topic.value, partition_id: partition.valueAsNumber }] };
   }
 
   function destination() {
@@ -55,8 +64,7 @@ export function resetOffsets(group, topics) {
   }
 
   async function preview(read) {
-    const chosen = topic.value === ALL ? {} : { topics: [topic.value] };
-    const { data } = await read(OPERATION, { group }, { ...chosen, ...destination(), dry_run: true });
+    const { data } = await read(OPERATION, { group }, { ...chosenPartitions(), ...destination(), dry_run: true });
     const moves = data.filter(changes);
     if (moves.length === 0) return { content: element("p", {}, "Nothing would change."), plan: null };
     const content = [
@@ -72,8 +80,8 @@ export function resetOffsets(group, topics) {
     action: "Reset offsets",
     nameToType: group,
     isWide: true,
-    fields: columns(field("Topic", topic), field("Read again from", target), Object.values(places)),
-    watched: [topic, target, ...Object.values(inputs)],
+    fields: columns(field("Topic", topic), partitionPlace, field("Read again from", target), Object.values(places)),
+    watched: [topic, partition, target, ...Object.values(inputs)],
     preview,
     changes: (body) => [changeOf(OPERATION, { group }, body)],
     async submit(body) {

@@ -224,7 +224,10 @@ REQUESTS = {name: Request(*row) for name, row in {
     "commitKafkaConsumerGroupOffsets": ("POST /consumer-groups/billing/offsets:commit", None, "skips the records"),
     "commitKraftNamedGroupOffsets": ("POST /consumer-groups:commit", None, "skips the records"),
     "copyKraftGroupOffsets": ("POST /group-offsets:copy", None, "skips the records"),
-    "deleteKafkaConsumerGroupOffsets": ("POST /consumer-groups/billing/offsets:delete", None, "Without these offsets"),
+    "deleteKafkaConsumerGroupOffsets": (
+        "POST /consumer-groups/billing/offsets:delete", {"partitions": [{"topic_name": "jobs", "partition_id": 0}]},
+        "1 of these partitions, and 2 unread records", "group delete billing -t jobs",
+    ),
     "updateKraftAccessControl": ("PUT /access-control", {"control": "off"}, "may do everything", "acl enforce off"),
     "createKafkaAcls": (
         "POST /acls", _acl("alice", "READ", "DENY"), "restricts `alice may read topic jobs`",

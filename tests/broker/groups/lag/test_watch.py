@@ -239,6 +239,9 @@ async def test_lag_without_a_commit_counts_from_the_start_and_is_never_falsely_0
     assert await figures_of(scene) == after
     reset = await scene.site.http("POST", "/consumer-groups/g/offsets:reset", json={"to": "latest", "dry_run": True})
     assert [row["skipped_count"] for row in reset["data"]] == [5 if start is None else after[0]]
+    deletion = {"method": "DELETE", "path": "/v3/clusters/-/consumer-groups/g"}
+    (loss,) = (await scene.site.http("POST", "/changes:preview", json={"changes": [deletion]}))["consequences"]
+    assert f"0 partitions, and {'at least ' * (start is None)}{after[0]} unread records" in loss["sentence"]
 
 
 async def test_service_that_is_gone_is_marked_until_its_topic_is_removed(scene):
