@@ -20,7 +20,7 @@ from runtime.background.backoff import wait_for_event
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
     from uuid import UUID
 
     from broker.groups.group import Group
@@ -71,9 +71,9 @@ class MissingOffsetWatch:
         self._left_topics.pop(group_id, None)
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
-        changed = (
-            image.topics if delta.metadata_version_changed else (*delta.changed_partitions, *delta.changed_configs)
-        )
+        changed: Collection[UUID] = image.topics
+        if not delta.metadata_version_changed:  # no group has offsets in a new topic
+            changed = {*delta.changed_partitions, *delta.changed_configs} - delta.created_topics
         if changed and self._groups.has_topic:
             self._due_topics.update((topic.name, None) for topic in filter(None, map(image.topics.get, changed)))
             self._is_due.set()
