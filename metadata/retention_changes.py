@@ -71,14 +71,17 @@ def changes_text(old: Settings, new: Settings, topic_name: str | None) -> str:
 
 
 def in_words(key: str, value: str) -> str:
-    """Return a setting's value in the largest unit that fits, such as "7 days" or "30 ms"."""
-    units = _UNITS.get(key.rpartition(".")[2])
+    """Return a setting's value in the largest unit that fits, such as "7 days" or "30 ms". No time is rounded."""
+    suffix = key.rpartition(".")[2]
+    units = _UNITS.get(suffix)
     if units is None:
         return repr(value) if key == "cleanup.policy" else value
     if int(value) < 0:
         return "no limit"
-    size, unit = next((sized_unit for sized_unit in units if sized_unit[0] <= int(value)), units[-1])
-    return counted(round(int(value) / size, 1), unit)
+    number = int(value)
+    fitting = [(size, unit) for size, unit in units if size <= number and (suffix != "ms" or 10 * number % size == 0)]
+    size, unit = fitting[0] if fitting else units[-1]
+    return counted(number // size if number % size == 0 else round(number / size, 1), unit)
 
 
 def counted(number: float, noun: str) -> str:

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import json
+import random
 import re
 from contextlib import ExitStack, closing
 
@@ -14,7 +15,7 @@ from api.http.routes import routes
 from tests.browser import dialogs
 from tests.browser.controls import ask, button, confirm, pasted
 from tests.browser.dialog_checks import Changes
-from tests.browser.messages_page import address, create, octets, text, write
+from tests.browser.messages_page import address, cells, create, octets, text, write
 from tests.celery.workers import Shop
 from tests.faults.harness.cluster import Cluster
 from tests.waiting import until
@@ -23,6 +24,31 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 NUMBERS = "[1234567890123456789,1.10]"
 SEND = "Send: this changes the cluster"
+HOUR_MS = 3_600_000
+HEADERS = {
+    "trace = 42": ("trace", b"42"),
+    "url:http://x/?a=1": ("url", b"http://x/?a=1"),
+    "link = http://x/?a=1": ("link", b"http://x/?a=1"),
+    "note:see this: a=1": ("note", b"see this: a=1"),
+    "urn:trace:id: 7 ": ("urn:trace:id", b"7"),
+    "auth:Basic YQ==": ("auth", b"Basic YQ=="),
+    "raw:: IHgg": ("raw", b" x "),
+    "empty:": ("empty", b""),
+    " alone ": ("alone", None),
+}
+DURATIONS_MS = {
+    "30 days": 720 * HOUR_MS,
+    "1,000 days": 24_000 * HOUR_MS,
+    "1h 30m": 5_400_000,
+    "1.5 hours": 5_400_000,
+    "10 min": 600_000,
+    "1\u00a0d\u00a01\u00a0h": 25 * HOUR_MS,
+    "1,5 h": None,
+    "6M": None,
+    "6 months": None,
+    "30m 1h": None,
+    "1h 30": None,
+}
 
 
 @pytest.fixture(scope="module")
@@ -38,7 +64,8 @@ def stored(node, topic):
         return part and base64.b64decode(part["data"])
 
     def headers(record):
-        return [(header["name"], header["value"] and base64.b64decode(header["value"])) for header in record["headers"]]
+        pairs = [(header["name"], header["value"]) for header in record["headers"]]
+        return [(name, None if value is None else base64.b64decode(value)) for name, value in pairs]
 
     records = ask(node, "GET", f"/topics/{topic}/partitions/0/records?offset=0&format=binary")["records"]
     return [(content(record["key"]), content(record["value"]), headers(record)) for record in records]
@@ -140,6 +167,58 @@ async def test_the_produce_form_loses_no_text_and_invents_no_key(tab, node):
     await expect(dialog.get_by_label("Partition")).to_have_value("0")
     await box(dialog, "Key").fill("other")
     await expect(dialog.get_by_label("Partition")).to_have_value("")
+
+
+async def results_of(tab, module, name, arguments):
+    """What a function of the console returns for each argument."""
+    script = "async ([module, name, values]) => values.map((await import(`/console/${module}`))[name])"
+    return await tab.evaluate(script, [module, name, list(arguments)])
+
+
+async def test_enter_adds_no_line_to_a_key_and_header_lines_are_split_as_meant(tab, node):
+    create(node, "meant")
+    await tab.goto(address(node, "meant"))
+    await button(tab, "Produce").click()
+    dialog = tab.get_by_role("dialog")
+    await box(dialog, "Key").press_sequentially("ann\n")
+    await box(dialog, "Value").fill("v")
+    await box(dialog, "Headers").fill("= 42")
+    await button(dialog, "Produce").click()
+    await expect(dialog).to_contain_text("Headers has a line without a name: = 42")
+    await box(dialog, "Headers").fill("\n".join(HEADERS))
+    await submit(tab, "Produce")
+    assert stored(node, "meant") == [(b"ann", b"v", list(HEADERS.values()))]
+
+
+def sign(byte):
+    """What the console shows in place of an invisible byte."""
+    return f"\u2039{byte:02x}\u203a"
+
+
+async def test_lists_show_the_white_space_at_both_ends(tab, node):
+    create(node, "edges")
+    headers = [{"name": "trace ", "value": "IDQy"}]
+    write(node, "edges", {"key": text("ann\n"), "value": text(" a b\t"), "headers": headers})
+    offsets = [{"topic_name": "edges", "partition_id": 0, "offset": 0}]
+    ask(node, "POST", "/consumer-groups/billing%20/offsets:commit", {"offsets": offsets})
+    await tab.goto(address(node, "edges", "&record=0:0"))
+    await expect(cells(tab, 3)).to_have_text(f"ann{sign(0x0A)}")
+    await expect(cells(tab, 4)).to_have_text(f"{sign(0x20)}a b{sign(0x09)}")
+    await expect(tab.get_by_role("term").filter(has_text="trace")).to_have_text(f"trace{sign(0x20)}")
+    await expect(tab.get_by_role("definition").filter(has_text=f"{sign(0x20)}42")).to_have_count(1)
+    await tab.goto(f"{address(node)}/groups")
+    await expect(tab.get_by_role("link", name="billing")).to_have_text(f"billing{sign(0x20)}")
+
+
+async def test_a_duration_is_shown_exactly_and_can_be_typed_as_it_is_shown(tab, node):
+    create(node, "kept", retention_ms=str(25 * HOUR_MS))
+    await tab.goto(f"{address(node)}/topics")
+    await expect(tab.get_by_role("row").filter(has_text="kept")).to_contain_text("1 d 1 h")
+    assert await results_of(tab, "units.js", "parseMilliseconds", DURATIONS_MS) == list(DURATIONS_MS.values())
+    chance = random.Random(1)
+    times_ms = [chance.randrange(1, 10**digits) for digits in range(1, 15) for _ in range(20)]
+    shown = await results_of(tab, "format.js", "exactDuration", times_ms)
+    assert await results_of(tab, "units.js", "parseMilliseconds", shown) == times_ms
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ const SVG = "http://www.w3.org/2000/svg";
 const COMMAND = /(?<![^\s(])`([^`]+)`(?!\w)/;
 const SHOWN_ATTRIBUTES = ["title", "aria-label", "placeholder"];
 const HIDDEN = /(?![\t\n\u200c\u200d\ufe00-\ufe0f])[\p{Cc}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu; // not what joins letters
+const OF_LISTS = ["TD", "DT", "DD", "A", "OPTION"]; // a text that is alone in one of these is a name or a value
 const listeners = new WeakMap(); // of each node, by type, so that `update` can hand them over
 
 /**
@@ -29,7 +30,7 @@ function fill(node, properties, children) {
     else if (name === "value" || value === true) node[name] = value;
     else node.setAttribute(name, SHOWN_ATTRIBUTES.includes(name) ? visible(String(value)) : value);
   }
-  node.append(...shownChildren(children));
+  node.append(...shownChildren(node, children));
   return node;
 }
 
@@ -38,19 +39,37 @@ function listen(node, type, listener) {
   listeners.set(node, { ...listeners.get(node), [type]: listener });
 }
 
-function shownChildren(children) {
+function shownChildren(node, children) {
   const present = children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false);
-  return present.map((child) => (typeof child === "string" ? visible(child) : child));
+  const isListed = present.length === 1 && OF_LISTS.includes(node.nodeName);
+  const shown = (text) => visible(isListed ? withEdges(text) : text);
+  return present.map((child) => (typeof child === "string" ? shown(child) : child));
+}
+
+/** Each character as its number: ‹1b›. */
+export const asSigns = (text) =>
+  Array.from(text, (character) => `‹${character.codePointAt(0).toString(16).padStart(2, "0")}›`).join("");
+
+/** Returns `[from, to]` of the part that is left without the white space at the text's beginning and end. */
+export function innerRange(text) {
+  const from = text.length - text.trimStart().length;
+  return [from, Math.max(from, text.trimEnd().length)];
+}
+
+/** The white space at the beginning and the end as signs, because `ann ` would look like `ann`. */
+export function withEdges(text) {
+  const [from, to] = innerRange(text);
+  return asSigns(text.slice(0, from)) + text.slice(from, to) + asSigns(text.slice(to));
 }
 
 /** Characters that control a terminal, hide themselves or turn the text around, as their numbers: ‹1b›. */
 export function visible(text) {
-  return text.replace(HIDDEN, (character) => `‹${character.codePointAt(0).toString(16).padStart(2, "0")}›`);
+  return text.replace(HIDDEN, asSigns);
 }
 
 /** Replaces what a node contains. */
 export function show(node, ...children) {
-  node.replaceChildren(...shownChildren(children));
+  node.replaceChildren(...shownChildren(node, children));
   return node;
 }
 
@@ -59,7 +78,7 @@ export function show(node, ...children) {
  * So nobody may keep a new node to change it later, unless it is `aria-busy`: such a node is put in itself.
  */
 export function update(node, ...children) {
-  const wanted = shownChildren(children).map((child) => (child instanceof Node ? child : new Text(child)));
+  const wanted = shownChildren(node, children).map((child) => (child instanceof Node ? child : new Text(child)));
   const present = [...node.childNodes];
   for (const old of present.slice(wanted.length)) old.remove();
   wanted.forEach((next, index) => (present[index] ? assimilate(present[index], next) : node.append(next)));

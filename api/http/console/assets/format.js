@@ -12,6 +12,7 @@ const PERIODS = [
   [3_600_000, "h"],
   [60_000, "min"],
   [1000, "s"],
+  [1, "ms"],
 ];
 
 /** `12,345`; a dash for what is not known. */
@@ -27,11 +28,23 @@ export function bytes(value) {
   return `${(unit || value < 10 ? short : whole).format(value)} ${UNITS[unit]}`;
 }
 
-/** `7 d`, `1.5 h`, `20 ms`. */
+/** `7 d`, `1.5 h`, `20 ms`: a measured time, rounded. */
 export function duration(ms) {
   if (ms === null || ms === undefined) return "–";
-  const [length, unit] = PERIODS.find(([length]) => ms >= length) ?? [1, "ms"];
+  const [length, unit] = PERIODS.find(([length]) => ms >= length) ?? PERIODS.at(-1);
   return `${short.format(ms / length)} ${unit}`;
+}
+
+/** `7 d`, `1 d 1 h`, `1 s 500 ms`: a time that somebody has set, which is never rounded. */
+export function exactDuration(ms) {
+  if (!(ms >= 1)) return duration(ms);
+  const parts = [];
+  let restMs = Math.round(ms);
+  for (const [length, unit] of PERIODS) {
+    if (restMs >= length) parts.push(`${count(Math.floor(restMs / length))} ${unit}`);
+    restMs %= length;
+  }
+  return parts.join(" ");
 }
 
 /** The zone that the user has chosen for all times, such as `Asia/Tokyo`; null for the browser's. */

@@ -1,13 +1,16 @@
 // The headers of a record as lines of a form: `name: text`, `name=text`, `name:: base64`, or a name without a value.
 
-import { visible } from "./elements.js";
+import { visible, withEdges } from "./elements.js";
 import { fromBase64, textOf, toBase64 } from "./octets.js";
 
+const WITH_COLONS = /^([\w.-]+(?::[\w.-]+)+)(::?) (.*)$/s;
+const FIRST_SEPARATOR = /^(.*?)(::|[:=])(.*)$/s;
+
 export function lineOf({ name, value }) {
-  const shownName = visible(name).replaceAll("\n", "‹0a›");
+  const shownName = withEdges(visible(name)).replaceAll("\n", "‹0a›");
   if (value === null) return shownName;
   const text = textOf(fromBase64(value));
-  const isPlain = text !== null && visible(text) === text && !text.includes("\n");
+  const isPlain = text !== null && withEdges(visible(text)) === text && !text.includes("\n");
   return isPlain ? `${shownName}: ${text}` : `${shownName}:: ${value}`;
 }
 
@@ -17,9 +20,14 @@ export function parseHeaders(text, originals) {
   return text.split("\n").flatMap((line) => unused.get(line)?.shift() ?? (line.trim() ? parseHeader(line) : []));
 }
 
-/** A name may have colons, as `urn:trace:id` does, so a colon without a space separates only if nothing else does. */
+/**
+ * The first `:` or `=` ends the name, and white space around both parts is left out. Only before a colon with a space
+ * may a name have colons of its own, as in `urn:trace:id: 7`.
+ */
 function parseHeader(line) {
-  const [, name, separator, value] = /^(.*?)(::? |=)(.*)$/s.exec(line) ?? /^(.*?)(::?)(.*)$/s.exec(line) ?? [];
-  if (!separator) return { name: line, value: null };
-  return { name, value: separator.startsWith("::") ? value.trim() : toBase64(new TextEncoder().encode(value)) };
+  const [, name = line, separator, value] = WITH_COLONS.exec(line.trim()) ?? FIRST_SEPARATOR.exec(line) ?? [];
+  if (name.trim() === "") throw new Error(`Headers has a line without a name: ${line}`);
+  if (!separator) return { name: name.trim(), value: null };
+  const text = value.trim();
+  return { name: name.trim(), value: separator === "::" ? text : toBase64(new TextEncoder().encode(text)) };
 }

@@ -1,6 +1,6 @@
 // Where a text has what was searched. The node decides which records match; this only finds the places to mark.
 
-import { element } from "./elements.js";
+import { asSigns, element, innerRange } from "./elements.js";
 import { beginsAsDocument, fieldsOf, stringOf } from "./json_text.js";
 
 const MATCHES_MAX = 1000;
@@ -63,4 +63,11 @@ export function marked(text, matches, start = 0, end = text.length) {
     nodes.push(text.slice(at, first), element("mark", {}, text.slice(first, (at = Math.min(to, end)))));
   }
   return [...nodes, text.slice(at, end)];
+}
+
+/** As `marked`, for a list: the white space at the beginning and the end of the whole text is shown as signs. */
+export function markedWithEdges(text, matches, start = 0, end = text.length) {
+  const [from, to] = innerRange(text).map((at) => Math.min(Math.max(at, start), end));
+  const signs = (part) => part !== "" && element("span", { class: "muted" }, asSigns(part));
+  return [signs(text.slice(start, from)), marked(text, matches, from, to), signs(text.slice(to, end))];
 }

@@ -112,6 +112,7 @@ function createContent(title, source, rows) {
     "aria-label": title,
     autofocus: title === "Value",
     oninput: onType,
+    onkeydown: rows === 1 && ignoreEnter,
     value: text,
   });
   const isTextEdited = watchEdits(content);
@@ -167,6 +168,11 @@ function createContent(title, source, rows) {
     isEncoded: () => chosen.value === "schema" && isEdited(),
     fields: element("div", { class: "field" }, head, content),
   };
+}
+
+/** In a field of one line, nobody would see the line break. Shift+Enter still adds one. */
+function ignoreEnter(event) {
+  if (event.key === "Enter" && !event.shiftKey && !event.isComposing) event.preventDefault();
 }
 
 /** After the id, Protobuf has the indexes of the message; a lone 0 is the first. */

@@ -1,11 +1,11 @@
 // The table of records, each in a line. Key and fields are as wide as their contents, and the value has the rest.
 
 import { decode, DECODERS, needsStored } from "./decoders.js";
-import { badge, element, show } from "./elements.js";
+import { badge, element, show, withEdges } from "./elements.js";
 import { count, instantOf, time, timeZone } from "./format.js";
 import { fieldsOf, stringOf } from "./json_text.js";
 import { createLazyCells } from "./lazy_cells.js";
-import { marked, matchesIn } from "./matches.js";
+import { markedWithEdges, matchesIn } from "./matches.js";
 import { hex } from "./octets.js";
 import { readStored } from "./record_reader.js";
 import { createTable } from "./table.js";
@@ -96,7 +96,8 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
     const inView =
       place === "key" ? WIDEST : (table.root.querySelector("th:last-child").offsetWidth - 100) / CHARACTER_PX;
     const start = matches[0]?.[1] > inView ? Math.max(0, matches[0][0] - BEFORE_MATCH) : 0;
-    return [signs, start > 0 && "…", marked(text, matches, start, Math.min(text.length, start + PREVIEW_CHARACTERS))];
+    const end = Math.min(text.length, start + PREVIEW_CHARACTERS);
+    return [signs, start > 0 && "…", markedWithEdges(text, matches, start, end)];
   }
 
   /** The value's text, and the places of its fields by path. */
@@ -136,7 +137,7 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
     return element(
       "span",
       { title: json.slice(0, PREVIEW_CHARACTERS) },
-      marked(
+      markedWithEdges(
         shown,
         isMatch ? [[0, shown.length]] : query.filter === "contains" ? matchesIn(shown, query, "value") : [],
       ),
@@ -216,5 +217,5 @@ function keyLength(part, decoder) {
   if (part === null) return 0;
   if (needsStored(part, decoder)) return WIDEST;
   const { text, octets, label = "", isMismatch } = decode(part, decoder);
-  return (octets ? 3 * octets.length : text.length) + (label ? label.length + 3 : 0) + (isMismatch ? 16 : 0);
+  return (octets ? 3 * octets.length : withEdges(text).length) + (label ? label.length + 3 : 0) + (isMismatch ? 16 : 0);
 }

@@ -1,7 +1,7 @@
 // What the messages page reads: where from, and which records. The address has it, so that it can be shared.
 
 import { element, select, show } from "./elements.js";
-import { duration, time, timeOfInput, timeZone } from "./format.js";
+import { exactDuration, time, timeOfInput, timeZone } from "./format.js";
 
 const PLACES = [
   ["newest", "Newest"],
@@ -180,7 +180,7 @@ function createPlace(query, change, signal) {
   }
 
   const isOther = query.from === "last" && !PLACES.some(([minutes]) => minutes === query.at);
-  const places = isOther ? [...PLACES, [query.at, `Last ${duration(60_000 * query.at)}`]] : PLACES;
+  const places = isOther ? [...PLACES, [query.at, `Last ${exactDuration(60_000 * query.at)}`]] : PLACES;
   const chooser = select({ "aria-label": "From", onchange: () => choosePlace(chooser.value) }, places);
   signal.addEventListener("abort", timeZone.subscribe(showTimes));
   return { root: [chooser, ...Object.values(parts)], refresh };

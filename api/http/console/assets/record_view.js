@@ -6,7 +6,7 @@ import { badge, element, select, show } from "./elements.js";
 import { bytes, count, time, timeZone } from "./format.js";
 import { createJsonView } from "./json_view.js";
 import { createLines } from "./lines.js";
-import { marked, matchesIn } from "./matches.js";
+import { marked, markedWithEdges, matchesIn } from "./matches.js";
 import { attempt } from "./notices.js";
 import { fromBase64, hex, octetsOf, textOf, toBase64 } from "./octets.js";
 import { openSchemaOfRecord } from "./subject_view.js";
@@ -158,9 +158,9 @@ function createHeaders(headers, query) {
   const valueOf = ({ name, value }) => {
     if (value === null) return element("span", { class: "muted" }, "null");
     const text = textOf(fromBase64(value));
-    return text === null ? hex(fromBase64(value)) : marked(text, matchesIn(text, query, "header", name));
+    return text === null ? hex(fromBase64(value)) : markedWithEdges(text, matchesIn(text, query, "header", name));
   };
-  const nameOf = ({ name }) => marked(name, matchesIn(name, query, "header", name));
+  const nameOf = ({ name }) => markedWithEdges(name, matchesIn(name, query, "header", name));
   return element(
     "section",
     {},

@@ -4,7 +4,7 @@ import { changeOf } from "./consequences.js";
 import { openForm, Question } from "./dialog.js";
 import { element, field, select } from "./elements.js";
 import { columns, nameInput, requiredSelect, showField, textInput } from "./form.js";
-import { duration, timeOfInput, timeZone, zonedTime } from "./format.js";
+import { exactDuration, timeOfInput, timeZone, zonedTime } from "./format.js";
 import { fieldsOf } from "./json_text.js";
 import { notice } from "./notices.js";
 import { loadRecordFields } from "./produce_form.js";
@@ -22,8 +22,8 @@ const OF_CELERY = /\.eta-[0-9a-f]{12}$/;
 const dueText = (due) => zonedTime(Date.parse(due));
 
 export function repetition({ cron, timezone, every_s }) {
-  if (cron !== null) return `${cron} ${timezone ?? ""}`;
-  return every_s === null ? "once" : `every ${duration(every_s * 1000)}`;
+  if (cron !== null) return timezone ? `${cron} ${timezone}` : cron;
+  return every_s === null ? "once" : `every ${exactDuration(every_s * 1000)}`;
 }
 
 export function timesField(times) {
@@ -50,8 +50,9 @@ export async function chooseTopic() {
 
 function durationInput(value) {
   const input = textInput({ required: true, value });
+  const advice = "Write a time with units, such as 90s, 10 min, 1h 30m or 2 days.";
   input.addEventListener("input", () =>
-    input.setCustomValidity(parseMilliseconds(input.value.trim()) === null ? "Add a unit: 90s, 10m, 1h30m or 2d." : ""),
+    input.setCustomValidity(parseMilliseconds(input.value.trim()) === null ? advice : ""),
   );
   return input;
 }

@@ -4,7 +4,7 @@ import { changeOf } from "./consequences.js";
 import { openForm, Question } from "./dialog.js";
 import { badge, element, field, searchBox, select, show } from "./elements.js";
 import { checkbox, labelled, textInput, watchEdits } from "./form.js";
-import { bytes, counted, duration } from "./format.js";
+import { bytes, counted, exactDuration } from "./format.js";
 import { attempt } from "./notices.js";
 import { prose } from "./prose.js";
 import { call } from "./request.js";
@@ -308,6 +308,6 @@ function valueText(name, value) {
   const number = Number(value);
   if (value === null || value === "" || !Number.isInteger(number) || number < 1000) return value ?? "";
   if (number >= Number.MAX_SAFE_INTEGER) return "no limit";
-  if (name.endsWith(".ms")) return `${value} (${duration(number).replace(" ", "\u00a0")})`;
+  if (name.endsWith(".ms")) return `${value} (${exactDuration(number).replaceAll(" ", "\u00a0")})`;
   return name.endsWith("bytes") ? `${value} (${bytes(number).replace(" ", "\u00a0")})` : value;
 }

@@ -3,7 +3,7 @@
 import { topicAddress } from "./addresses.js";
 import { badge, element, pageHead, searchBox, show } from "./elements.js";
 import { copyBadge, keepLoaded, sizeCell } from "./figures.js";
-import { bytes, count, counted, duration, rate } from "./format.js";
+import { bytes, count, counted, exactDuration, rate } from "./format.js";
 import { call } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
@@ -155,8 +155,6 @@ function nameCell(topic) {
 export function retentionText({ cleanup_policy, retention_ms, retention_bytes }) {
   if (cleanup_policy === null) return "–";
   if (!cleanup_policy.includes("delete")) return "latest of each key";
-  const limits = [retention_ms >= 0 && duration(retention_ms), retention_bytes >= 0 && bytes(retention_bytes)].filter(
-    Boolean,
-  );
-  return limits.join(" or ") || "forever";
+  const limits = [retention_ms >= 0 && exactDuration(retention_ms), retention_bytes >= 0 && bytes(retention_bytes)];
+  return limits.filter(Boolean).join(" or ") || "forever";
 }

@@ -5,7 +5,7 @@ import { changeOf } from "./consequences.js";
 import { openForm } from "./dialog.js";
 import { badge, choice, element, pageHead, show } from "./elements.js";
 import { keepLoaded, tiles } from "./figures.js";
-import { count, duration } from "./format.js";
+import { count, duration, exactDuration } from "./format.js";
 import { notice } from "./notices.js";
 import { call, ifDenied } from "./request.js";
 import { debounce } from "./store.js";
@@ -68,7 +68,7 @@ function openList(root, route) {
         width: "90px",
         order: (one) => one.open_ms ?? -1,
       },
-      { title: "Timeout", cell: (one) => duration(one.timeout_ms), isNumber: true, isWide: true, width: "90px" },
+      { title: "Timeout", cell: (one) => exactDuration(one.timeout_ms), isNumber: true, isWide: true, width: "90px" },
       { title: "Partitions", cell: (one) => count(one.partitions_count), isNumber: true, isWide: true, width: "100px" },
       { title: "Producer", cell: (one) => String(one.producer_id), isNumber: true, isWide: true, width: "100px" },
     ],
@@ -187,7 +187,7 @@ function openOne(root, transactional_id) {
       tiles([
         ["State", stateBadge(one)],
         ["Open for", duration(one.open_ms)],
-        ["Timeout", duration(one.timeout_ms)],
+        ["Timeout", exactDuration(one.timeout_ms)],
         ["Producer", String(one.producer_id)],
         ["Epoch", String(one.producer_epoch)],
         ["Coordinator", `node ${one.coordinator_id}`],

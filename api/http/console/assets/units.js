@@ -1,7 +1,14 @@
-// Units in the values of settings, such as `30d` and `1GB`, by the rules of the `kraft` command.
+// Units in the values of settings, such as `30d` and `1GB`: those of the `kraft` command, and what the console prints.
 
-const DURATION = /(\d{1,12}(?:\.\d{1,6})?)\s*(ms|s|m|h|d|w)/gi;
-const UNIT_MS = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000, w: 604_800_000 };
+const DURATION = /((?:[1-9]\d{0,2}(?:,\d{3}){1,3}|\d{1,12})(?:\.\d{1,6})?)\s*([a-z]+)\s*/gi;
+const UNITS_MS = [
+  [/^(ms|milliseconds?)$/i, 1],
+  [/^(s|secs?|seconds?)$/i, 1000],
+  [/^(m|mins?|minutes?)$/i, 60_000],
+  [/^(h|hours?)$/i, 3_600_000],
+  [/^(d|days?)$/i, 86_400_000],
+  [/^(w|weeks?)$/i, 604_800_000],
+];
 const SIZE = /^(\d{1,12}(?:\.\d{1,6}(?=\s*[kmgt]))?)\s*(?:([kmgt])(i)?)?b?$/i;
 const POWERS = { k: 1, m: 2, g: 3, t: 4 };
 
@@ -14,15 +21,18 @@ export function withoutUnit(name, text) {
   return Number.isSafeInteger(number) ? String(number) : text;
 }
 
-/** Adds up a duration such as `1h30m`. Returns null for `6M`, which could mean months, and for units that do not fall. */
+/**
+ * Adds up a duration such as `1h30m`, `1 h 30 min` or `30 days`. Returns null for any other text, for `6M`, which could
+ * mean months, and for units that do not fall.
+ */
 export function parseMilliseconds(text) {
   if (text === "" || text.replace(DURATION, "") !== "") return null;
   let totalMs = 0;
   let previousUnitMs = Infinity;
   for (const [, number, unit] of text.matchAll(DURATION)) {
-    const unitMs = UNIT_MS[unit.toLowerCase()];
-    if (unit === "M" || unitMs >= previousUnitMs) return null;
-    totalMs += number * unitMs;
+    const unitMs = UNITS_MS.find(([names]) => names.test(unit))?.[1];
+    if (unitMs === undefined || unit === "M" || unitMs >= previousUnitMs) return null;
+    totalMs += number.replaceAll(",", "") * unitMs;
     previousUnitMs = unitMs;
   }
   return Math.round(totalMs);
