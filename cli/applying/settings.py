@@ -1,6 +1,7 @@
 """Compares the settings of a topic or a group with the files (pure)."""
 
 from collections.abc import Iterable, Mapping
+from functools import cache
 from typing import Final, NamedTuple
 
 from broker.configuration.units import without_unit
@@ -64,6 +65,7 @@ def compare(own: Mapping[str, str], wanted: Settings) -> Comparison:
     return found
 
 
+@cache  # many topics get the same values
 def with_unit(name: str, value: str) -> str:
     """Return a setting's value in the largest unit that states it exactly, such as `7d`. Other values are unchanged."""
     number = int(value) if value.isascii() and value.isdecimal() else 0

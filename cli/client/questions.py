@@ -23,6 +23,8 @@ from kraft_log.core.requests.session import CALLS
 
 PREVIEW_BYTES_MAX: Final = 400_000
 """How large the changes of one preview may be. That keeps it below the node's limits on changes and on JSON values."""
+FRAME_BYTES: Final = 50
+"""About how many bytes a change takes besides its path and its body."""
 SHOWN_MAX: Final = 50
 
 T = TypeVar("T")
@@ -132,7 +134,7 @@ def _in_parts(changes: Iterable[Call[Any]]) -> Iterator[list[ProposedChange]]:
     size_bytes = 0
     for call in changes:
         change = {"method": call.method, "path": call.target, "body": json.loads(call.body or b"{}")}
-        change_bytes = len(json.dumps(change))
+        change_bytes = len(call.target) + len(call.body or b"") + FRAME_BYTES
         if part and size_bytes + change_bytes > PREVIEW_BYTES_MAX:
             yield part
             part = []

@@ -67,7 +67,7 @@ async def test_a_reset_applies_its_preview_and_nothing_while_that_is_out_of_date
     await tab.keyboard.type("00\n")
     await expect(button(dialog, "Reset offsets")).to_be_disabled()
     is_released.set()
-    await expect(dialog).to_contain_text("This reads 2 records again.")
+    await expect(dialog).to_contain_text("This reads up to 2 records again.")
     assert changes.sent == []
 
     await dialog.get_by_label("Read again from").select_option("latest")

@@ -1,13 +1,22 @@
 """The dialog of a setting shows the node's sentences, for each effect that a topic's or a queue's setting declares."""
 
+from contextlib import closing
+
 import pytest
 from playwright.async_api import expect
 
 from tests.api.http.previews.examples import QUEUE, SETTINGS, preparations
 from tests.browser.controls import ask, button
 from tests.browser.messages_page import address
+from tests.faults.harness.cluster import Cluster
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with closing(Cluster(tmp_path_factory.mktemp("consequences"), 1, ["offsets.topic.num.partitions=1"])) as made:
+        yield made
 
 
 async def test_a_settings_dialog_asks_with_the_nodes_sentences_and_sends_nothing_before_the_answer(tab, node):

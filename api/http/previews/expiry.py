@@ -1,6 +1,7 @@
 """Counts the records that another retention or cleanup policy deletes today, besides those that expire anyway."""
 
 from collections.abc import Hashable, Mapping, Sequence
+from functools import lru_cache
 from typing import Final, NamedTuple, TypeVar
 
 from api.http.previews.lost_work import NewStart, Shortening
@@ -37,14 +38,19 @@ class Expiry(NamedTuple):
     shortening: Shortening
 
 
+@lru_cache(maxsize=64)  # many topics get the same values
+def _retention_of(values: tuple[tuple[str, str], ...]) -> Retention:
+    return LogConfig.from_topic_configs(dict(values)).total_retention
+
+
 async def count_expiry(node: Node, changes: Mapping[Key, RetentionChange]) -> dict[Key, Expiry]:
     """Count for all these topics, with two calls to each leader."""
     pace = Pace()
     retentions: dict[Key, Retention] = {}
     logs: dict[Key, list[CountedLog]] = {}
     for key, (topic, _, new) in changes.items():
-        values = {name: new[name] for name in (*RETENTION_KEYS, RETENTION_WAITS)}
-        retention = retentions[key] = LogConfig.from_topic_configs(values).total_retention
+        retention = _retention_of(tuple((name, new[name]) for name in (*RETENTION_KEYS, RETENTION_WAITS)))
+        retentions[key] = retention
         limits = Limits(retention.age_ms, retention.size_bytes)
         logs[key] = [CountedLog(topic.topic_id, index, limits) for index in range(len(topic.partitions))]
         await pace.pause_if_due()

@@ -13,7 +13,7 @@ from api.http.previews.usage import (
 from api.http.routing.consequences import Consequence, GroupDeletion, loss_now
 from broker.groups.lag.standstill import total_lag
 from broker.node import Node
-from broker.shares.readers import ReadingGroup, ReadingQueue
+from broker.shares.usage.readers import ReadingGroup, ReadingQueue
 from broker.steps import Pace
 from metadata.image import Image
 from metadata.retention_changes import counted

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from api.http.previews.usage import NAMED_MAX, Usage, may_describe_group, may_describe_topic
 from api.http.routing.consequences import Consequence, loss_now
-from broker.shares.readers import JobProgress
+from broker.shares.usage.readers import JobProgress
 from metadata.image import Topic
 from metadata.integers import MAX_INT64
 from metadata.retention_changes import counted

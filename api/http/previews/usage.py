@@ -17,7 +17,7 @@ from broker.groups.host import OFFSETS_TOPIC
 from broker.node import Node
 from broker.record_counts import CountedLog, RecordCounts
 from broker.retry_budget import RetryBudget
-from broker.shares.readers import ListReaders, Readers, ReadingGroup, ReadingQueue
+from broker.shares.usage.readers import ListReaders, Readers, ReadingGroup, ReadingQueue
 from broker.steps import Pace, collect, gather
 from metadata import features
 from metadata.access.acls import Operation, ResourceType

@@ -9,7 +9,8 @@ If it raises the error that the route would raise, such as 404, the change has n
 
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from functools import cache
+from typing import Any, Final, TypeVar
 
 import msgspec
 from aiohttp import web
@@ -128,6 +129,9 @@ class VersionRise(Proposal):
     version: int
 
 
+_decoder_of: Final[Callable[[type], msgspec.json.Decoder[Any]]] = cache(msgspec.json.Decoder)
+
+
 class ProposedRequest:
     """A request that a client asks about, without sending it. The permissions on its path are checked already."""
 
@@ -146,7 +150,8 @@ class ProposedRequest:
         self._deadline_s = deadline_s
 
     async def body(self, kind: type[T]) -> T:
-        return await json_guard.decode(msgspec.json.Decoder(kind), self._body)
+        decoder: json_guard.Decoder[T] = _decoder_of(kind)
+        return await json_guard.decode(decoder, self._body)
 
     def query_as(self, kind: type[Q]) -> Q:
         return parse_lenient_query(kind, self) if issubclass(kind, LenientQuery) else parse_query(kind, self)

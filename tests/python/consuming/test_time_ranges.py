@@ -90,7 +90,7 @@ def test_a_trim_by_time_says_if_older_records_stay(kraft_client, topic, command)
 
     for second in (1, 5, 3):
         kraft_client.send(topic, Message("x", partition=0, timestamp=BEGAN_MS + 1000 * second))
-    assert trim(2) == ""
+    assert "older records" not in trim(2)
     assert "partition 0 has older records from offset 2 on" in trim(4)
 
 

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from tests.simulation.queues.test_default_retention import scenario
+from tests.simulation.queues.sites import scenario
 
 C = "/v3/clusters/-"
 QUEUES_COUNT = 8

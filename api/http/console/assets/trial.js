@@ -16,7 +16,8 @@ import { plainType, resolve, sampleOf } from "./schema_text.js";
 const SHOWN_MAX = 200_000;
 const JSON_TYPE = "application/json";
 /** The fields of a body that name a topic, group, user or node, or hold a secret. */
-const NAMING = /topic|group|subject|path|resource_name|user|principal|owner|replicas$|broker|node|leader|password|verifiers/;
+const NAMING =
+  /topic|group|subject|path|^refs?$|resource_name|user|principal|owner|replicas$|broker|node|leader|password|verifiers/;
 
 /** For `JSON.stringify`: empties those fields of an example, because its names may be real. */
 function withoutNames(key, value) {

@@ -59,7 +59,7 @@ def test_the_console_names_the_changes_of_each_such_operation_that_it_calls():
 async def real(tmp_path, capfd, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("api.http.previews.usage.COUNTING_S", 60)  # for a busy machine
-    monkeypatch.setattr("broker.shares.readers.LEADERS_S", 60)
+    monkeypatch.setattr("broker.shares.usage.readers.LEADERS_S", 60)
     monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
     settings = ["default.replication.factor=3", "offsets.topic.num.partitions=3"]
     async with applied_cluster(tmp_path, capfd, monkeypatch, size=3, settings=settings, users=("alice",)) as cluster:

@@ -155,7 +155,7 @@ async def test_a_dry_run_fails_as_the_seek_does_while_a_worker_has_a_job(nodes, 
 
 async def test_a_dry_run_of_a_retry_ends_as_the_retry_does(nodes, capfd):
     jobs = await Jobs.create(nodes, "dead", "dead")
-    assert (await run_command(nodes, capfd, "topic", "trim", jobs.queue.name, "--before", 1))[0] == 0
+    assert (await run_command(nodes, capfd, "topic", "trim", jobs.queue.name, "--before", 1, "-y"))[0] == 0
     for words, code in ((["77"], 3), (["0"], 1), (["--since", "-1h"], 1), (["0", "--discard"], 0), ([], 0)):
         line = "group", "retry", jobs.queue.name, *words
         assert (await run_command(nodes, capfd, *line, "--dry-run"))[0] == code, words

@@ -1,0 +1,1 @@
+"""Reports who uses which topics, for the judge of changes."""
