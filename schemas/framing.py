@@ -12,6 +12,7 @@ from schemas.model import DEPTH_MAX
 
 PREFIX_BYTES: Final = 5
 GUID_PREFIX_BYTES: Final = 17
+NUMBER_BYTES: Final = 8
 KEY_HEADER: Final = "__key_schema_id"
 VALUE_HEADER: Final = "__value_schema_id"
 
@@ -25,6 +26,8 @@ class Frame(NamedTuple):
     schema: SchemaKey
     payload: bytes
     """The encoded data. With Protobuf, it begins with the indexes of the message type."""
+    may_be_number: bool = False
+    """Whether the bytes may be a number that only resembles a prefix. `eight_bytes.py` decides that."""
 
 
 def prefix_of(schema_id: int) -> bytes:
@@ -37,16 +40,18 @@ def frame_of(content: bytes, headers: Sequence[tuple[str, bytes | None]], *, is_
     If the record has a schema header that is not empty, the last such header is used instead of a prefix.
     """
     wanted = KEY_HEADER if is_key else VALUE_HEADER
+    may_be_number = len(content) == NUMBER_BYTES
     for name, value in reversed(headers):
         if name == wanted and value:
             if value[0] == 1 and len(value) >= GUID_PREFIX_BYTES:
                 return Frame(UUID(bytes=bytes(value[1:GUID_PREFIX_BYTES])), value[GUID_PREFIX_BYTES:] + content)
             # A header with an id has the form of a prefix, so it is put before the content and read below.
             content = value + content if len(value) >= PREFIX_BYTES else b""
+            may_be_number = False
             break
     if len(content) < PREFIX_BYTES or content[0] != 0:
         return None
-    return Frame(int.from_bytes(content[1:PREFIX_BYTES]), content[PREFIX_BYTES:])
+    return Frame(int.from_bytes(content[1:PREFIX_BYTES]), content[PREFIX_BYTES:], may_be_number)
 
 
 def with_schema_id(

@@ -5,17 +5,19 @@ it may not read. If the registry can't be asked, the whole read fails, because t
 different the next time.
 """
 
-from collections.abc import AsyncGenerator, Sequence
-from typing import Final
+from collections.abc import AsyncGenerator, Collection, Sequence
+from typing import Final, NamedTuple
 
 from api.http.protocol.errors import from_refusal, from_unknown_outcome
 from api.http.protocol.in_flight import request_bytes
 from api.http.reads.batch_records import RecordRuns
 from api.http.reads.record_rendering import DATA_TYPES, FetchedRecord, FramedBytes, as_schema
+from api.http.schemas.number_verdicts import verdicts_for
 from api.http.schemas.schema_rights import may_read
 from broker.errors import OutcomeUnknownError
 from broker.schemas.calls import KnownSchema
 from broker.schemas.client import SchemaClient
+from schemas.eight_bytes import Verdict, doubt_text, is_decoded
 from schemas.errors import RegistryError
 from schemas.framing import SchemaKey, frame_of, name_of
 from schemas.subjects import subject_of
@@ -28,6 +30,14 @@ DECODED_BYTES_MAX: Final = 4 * 1024 * 1024
 
 _Position = tuple[int, bool]
 """Identifies a key or value in a list of records: the record's index, and True for the key or False for the value."""
+
+
+class _Kind(NamedTuple):
+    """What the keys or values that are decoded together have in common."""
+
+    schema: SchemaKey
+    is_key: bool
+    may_be_number: bool
 
 
 class RecordDecoder:
@@ -71,13 +81,14 @@ class RecordDecoder:
 
     async def _decode(self, topic: str, records: list[Record]) -> list[Record]:
         """Decode the records until the byte limit is used up, and return those that are done: at least the first."""
-        payloads: dict[SchemaKey, dict[_Position, bytes]] = {}
+        payloads: dict[_Kind, dict[_Position, bytes]] = {}
         for index, (_, _, key, value, headers) in enumerate(records):
             for content, is_key in ((key, True), (value, False)):
                 if content is None or not (headers or content[:1] == b"\0"):
                     continue  # this spares a plain key the call below
                 if (frame := frame_of(content, headers, is_key=is_key)) is not None:
-                    payloads.setdefault(frame.schema, {})[index, is_key] = frame.payload
+                    kind = _Kind(frame.schema, is_key, frame.may_be_number)
+                    payloads.setdefault(kind, {})[index, is_key] = frame.payload
         try:
             results = await self._convert(topic, records, payloads)
         except RefusedError as refused:
@@ -92,37 +103,63 @@ class RecordDecoder:
         ]
 
     async def _convert(
-        self, topic: str, records: list[Record], payloads: dict[SchemaKey, dict[_Position, bytes]]
-    ) -> dict[_Position, FramedBytes]:
-        results: dict[_Position, FramedBytes] = {}
+        self, topic: str, records: list[Record], payloads: dict[_Kind, dict[_Position, bytes]]
+    ) -> dict[_Position, bytes]:
+        results: dict[_Position, bytes] = {}
         try:
-            schemas = await self._client.find_all(payloads)
+            schemas = await self._readable_schemas(topic, payloads)
             unknown = "does not exist, or this client may not read it"
         except RegistryError as error:
             schemas = {}
             unknown = f"cannot be used: {error.message}"
-        for key, some in payloads.items():
-            first_index, is_key = next(iter(some))
+        verdicts = await self._verdicts(topic, payloads, schemas)
+        for kind, some in payloads.items():
+            first_index, _ = next(iter(some))
             if self.is_full and first_index > 0:
                 break
-            known = schemas.get(key)
-            if known is None or not await may_read(self._client, known, likely=subject_of(topic, is_key=is_key)):
-                known = None
-                converted = list[bytes | str]([f"{name_of(key)} {unknown}"] * len(some))
+            stored = [(records[index].key if is_key else records[index].value) or b"" for index, is_key in some]
+            known = schemas.get(kind.schema)
+            verdict = verdicts.get(kind, "schema")
+            if verdict == "number":
+                results |= zip(some, stored, strict=True)
+                continue
+            if known is None:
+                converted = list[bytes | str]([f"{name_of(kind.schema)} {unknown}"] * len(some))
+            elif not is_decoded(verdict, is_key=kind.is_key):
+                converted = list[bytes | str]([doubt_text(kind.schema, topic)] * len(some))
             else:
                 converted = await self._client.converter.convert(
                     "decode", known.definition, list(some.values()), is_v2=self._is_v2, bytes_max=self._left_bytes
                 )
             self._left_bytes -= (size_bytes := sum(map(len, converted)))
             request_bytes().reserve_answer(size_bytes)
-            for (index, is_key), result in zip(some, converted, strict=False):
-                stored = records[index].key if is_key else records[index].value
-                results[index, is_key] = _framed(key, known, stored or b"", result)
+            for position, content, result in zip(some, stored, converted, strict=False):
+                results[position] = _framed(kind.schema, known, content, result)
         return results
 
+    async def _readable_schemas(self, topic: str, kinds: Collection[_Kind]) -> dict[SchemaKey, KnownSchema]:
+        are_keys = {kind.schema: kind.is_key for kind in kinds}
+        return {
+            key: known
+            for key, known in (await self._client.find_all(are_keys)).items()
+            if await may_read(self._client, known, likely=subject_of(topic, is_key=are_keys[key]))
+        }
 
-async def decode_fetched(client: SchemaClient, fetched: Sequence[FetchedRecord]) -> None:
-    """Decode, in place, the keys and values of records that were converted with `format=binary`.
+    async def _verdicts(
+        self, topic: str, kinds: Collection[_Kind], schemas: dict[SchemaKey, KnownSchema]
+    ) -> dict[_Kind, Verdict]:
+        """Return the verdicts for the kinds that may be numbers. Such a key is one if its schema is unknown."""
+        verdicts: dict[_Kind, Verdict] = {}
+        for is_key in (True, False):
+            own = [kind for kind in kinds if kind.may_be_number and kind.is_key == is_key]
+            known = {kind.schema: schemas[kind.schema] for kind in own if kind.schema in schemas}
+            found = await verdicts_for(self._client, known, topic, is_key=is_key)
+            verdicts |= {kind: found.get(kind.schema, "number" if is_key else "doubtful") for kind in own}
+        return verdicts
+
+
+async def decode_fetched(client: SchemaClient, topic: str, fetched: Sequence[FetchedRecord]) -> None:
+    """Decode, in place, the keys and values of a topic's records that were converted with `format=binary`.
 
     Afterwards the records look as if they had been read with `format=schema`.
     """
@@ -138,7 +175,7 @@ async def decode_fetched(client: SchemaClient, fetched: Sequence[FetchedRecord])
     ]
     held = request_bytes().separate()
     try:
-        async for [(_, decoded)] in RecordDecoder(client).decode_all("", [("CREATE_TIME", records)]):
+        async for [(_, decoded)] in RecordDecoder(client).decode_all(topic, [("CREATE_TIME", records)]):
             for index, _, key, value, _ in decoded:
                 fetched[index].key = None if key is None else as_schema(key, index)
                 fetched[index].value = None if value is None else as_schema(value, index)

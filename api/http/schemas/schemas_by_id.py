@@ -5,7 +5,7 @@ from typing import Final
 from uuid import UUID
 
 from aiohttp import web
-from msgspec import field
+from msgspec import UNSET, UnsetType, field
 
 from api.http.access.needs import DESCRIBE_SCHEMA, DESCRIBE_TOPIC, LOGIN, READ_TOPIC, SEE_TOPICS
 from api.http.access.rights import client_rights
@@ -27,6 +27,7 @@ from api.http.schemas.bodies import (
     schema_text,
 )
 from api.http.schemas.foreign_registry import ForeignRegistryError
+from api.http.schemas.number_verdicts import verdicts_for
 from api.http.schemas.registry_requests import ask, registry_of, registry_route
 from api.http.schemas.schema_rights import check_schema, visible_subjects
 from api.http.schemas.subjects import PLAIN_TEXT, SubjectsQuery, text_reply
@@ -36,6 +37,7 @@ from broker.schemas.jobs import DeriveTypes
 from broker.steps import runs
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
+from schemas.eight_bytes import Verdict
 from schemas.errors import RegistryError, shorten
 from schemas.framing import SchemaKey, name_of
 from schemas.model import NUMBER_MAX, SCHEMA_TYPES, StoredSchema, StoredVersion
@@ -59,6 +61,9 @@ class RecordSchema(Answer):
     schema: str
     references: list[str]
     """The texts of all schemas that this schema refers to, directly or indirectly."""
+    eight_bytes: dict[str, Verdict] | UnsetType = UNSET
+    """What a `key` and a `value` of this topic are if they have eight bytes and begin like this id: data of the
+    `schema`, a `number`, or `doubtful`. A doubtful value is decoded, and a doubtful key is not."""
 
 
 class IdQuery(SchemaQuery):
@@ -212,8 +217,17 @@ async def get_record_schema(request: web.Request, topic: Topic) -> RecordSchema:
     known = await _find_for_topic(request, topic, _schema_id_in(request.match_info["schema_id"]))
     source = known.schema.source
     references = [file.text for file in known.definition.files[:-1]]
+    schema_id = known.schema.schema_id
+    eight_bytes = {
+        part: (await verdicts_for(registry_of(request), {schema_id: known}, topic.name, is_key=is_key))[schema_id]
+        for part, is_key in (("key", True), ("value", False))
+    }
     return RecordSchema(
-        schema_id=known.schema.schema_id, schema_type=source.schema_type, schema=source.text, references=references
+        schema_id=schema_id,
+        schema_type=source.schema_type,
+        schema=source.text,
+        references=references,
+        eight_bytes=eight_bytes,
     )
 
 

@@ -20,7 +20,7 @@ from cli.records.consuming.point_offsets import is_unreadable_offset
 from cli.records.outputs.record_format import ConsumedRecords, JsonBytes
 from cli.terminal.failure import Failure
 from kraft_log.core.requests.session import CALLS
-from schemas.framing import frame_of
+from schemas.framing import Frame, frame_of
 from wire.records import Record
 
 PAGE_RECORDS: Final = 10_000
@@ -65,14 +65,16 @@ class RecordSearch:
         return records.select(are_wanted)
 
     def _is_untested(self, record: Record) -> bool:
-        if self._criteria.json is not None and _is_encoded(record.value, record, is_key=False):
+        if self._criteria.json is not None and _frame(record.value, record, is_key=False):
             return True
-        return self._criteria.key is not None and _is_encoded(record.key, record, is_key=True)
+        # A key that may be a number is tested as its bytes. The node's reason is printed if it has doubts.
+        frame = None if self._criteria.key is None else _frame(record.key, record, is_key=True)
+        return frame is not None and not frame.may_be_number
 
     def _has_schema(self, record: Record) -> bool:
-        if self._searches_values and _is_encoded(record.value, record, is_key=False):
+        if self._searches_values and _frame(record.value, record, is_key=False):
             return True
-        return self._searches_keys and _is_encoded(record.key, record, is_key=True)
+        return self._searches_keys and _frame(record.key, record, is_key=True) is not None
 
     def _as_json(self, records: ConsumedRecords, record: Record) -> Record:
         """Return one of `records` as a node decodes it, or unchanged if the topic no longer has it."""
@@ -104,11 +106,11 @@ class RecordSearch:
         self._page = {(topic, partition, record.offset, record.timestamp_ms): record for record in _rows(page)}
 
 
-def _is_encoded(content: bytes | None, record: Record, *, is_key: bool) -> bool:
-    """Return whether the record's key or value names a schema, and is not decoded."""
+def _frame(content: bytes | None, record: Record, *, is_key: bool) -> Frame | None:
+    """Return the frame of the record's key or value, or None if that names no schema or is decoded."""
     if content is None or isinstance(content, JsonBytes):
-        return False
-    return frame_of(content, record.headers, is_key=is_key) is not None
+        return None
+    return frame_of(content, record.headers, is_key=is_key)
 
 
 def _joined(records: list[Record]) -> bytes:

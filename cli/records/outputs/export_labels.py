@@ -11,17 +11,16 @@ import msgspec
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.outputs.record_format import ConsumedRecords, Headers, JsonBytes
 from cli.records.schema_labels import PARTS, SchemaLabel, label_of, schema_id_of
-from cli.records.schema_types import fetch_types
+from cli.records.schema_types import fetch_types, fetch_verdict
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import json_text
-from schemas.subjects import topic_of
+from schemas.eight_bytes import Verdict
+from schemas.framing import frame_of
 
 MISSES_MAX: Final = 200
 """After this many unknown ids, the keys or the values of a topic count as binary data that only looks like ids."""
-_NUMBER_BYTES: Final = 8
-"""The size of a long in binary. From 16,777,216 on, its first five bytes look like the prefix with an id."""
 
 
 class ExportLabels:
@@ -63,7 +62,10 @@ class ExportLabels:
                 return _field(part, None)
             self._texts[topic, part, schema_id] = self._new_texts(topic, part, schema_id)
         usual, for_number = self._texts[topic, part, schema_id]
-        return for_number if len(content) == _NUMBER_BYTES and content[0] == 0 else usual
+        if for_number == usual:
+            return usual
+        frame = frame_of(content, headers, is_key=part == "key")
+        return for_number if frame and frame.may_be_number else usual
 
     def _new_texts(self, topic: str, part: str, schema_id: int) -> tuple[str, str]:
         label = self._look_up(topic, schema_id)
@@ -76,12 +78,10 @@ class ExportLabels:
         usual = _field(part, label)
         if label.fingerprint is None:
             return usual, usual
-        subjects = self._subjects(schema_id)
-        other_part = "value" if part == "key" else "key"
-        fitting = [subject for subject in subjects if not subject.endswith(f"-{other_part}")]
-        if topic in map(topic_of, fitting):
+        verdict = self._verdict(topic, part, schema_id)
+        if verdict == "schema":
             return usual, usual
-        if subjects and not fitting:  # such as numbers as keys, beside values that have this schema
+        if verdict == "number":
             return usual, _field(part, None)
         return usual, _field(part, msgspec.structs.replace(label, may_be_number=True))
 
@@ -107,11 +107,11 @@ class ExportLabels:
             return _is_not_found(failure)
         return False
 
-    def _subjects(self, schema_id: int) -> list[str]:
+    def _verdict(self, topic: str, part: str, schema_id: int) -> Verdict:
         try:
-            return self._client.api.list_schema_subjects(schema_id)
-        except Failure:  # as with an external registry
-            return []
+            return fetch_verdict(self._client, topic, part, schema_id)
+        except Failure:
+            return "doubtful"
 
 
 def _field(part: str, label: SchemaLabel | None) -> str:

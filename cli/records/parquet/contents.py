@@ -18,7 +18,7 @@ from cli.records.parquet import record_columns
 from cli.records.parquet.arrow_types import TypeConflictError, absent_fields, common_type
 from cli.records.parquet.columns import array_of
 from cli.records.parquet.decoding import Decoder
-from schemas.framing import KEY_HEADER, PREFIX_BYTES, VALUE_HEADER, frame_of
+from schemas.framing import KEY_HEADER, NUMBER_BYTES, PREFIX_BYTES, VALUE_HEADER, frame_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -216,7 +216,9 @@ class ContentColumns:
             if 0 not in map(_first_byte_of, filter(None, present)):
                 return {_WITHOUT_SCHEMA: _Group(indexes, present)}
             if len(set(map(_prefix_of, present))) == 1:
-                decoder, _ = self._find(topics[0], present[0], ())
+                lengths = list(map(len, present))
+                sample = present[lengths.index(NUMBER_BYTES) if NUMBER_BYTES in lengths else 0]  # it may be a number
+                decoder, _ = self._find(topics[0], sample, ())
                 if isinstance(decoder, Decoder) and decoder.schema_type != "PROTOBUF":
                     return {decoder: _Group(indexes, present, PREFIX_BYTES)}
         members: dict[Decoder | str, dict[int, bytes]] = {}

@@ -21,7 +21,8 @@ from cli.records.parquet.columns import Column, column_of, whole
 from cli.records.parquet.json_cells import JsonCells, encode_exactly, parse_exactly
 from cli.records.parquet.portable import portable_arrow, portable_types
 from cli.records.parquet.rounding import field_tests, rounding_test
-from cli.records.schema_types import fetch_types, schema_type_of
+from cli.records.schema_types import fetch_types, fetch_verdict, schema_type_of
+from schemas.eight_bytes import doubt_text, is_decoded
 from schemas.framing import Frame, SchemaKey, message_indexes, name_of
 from schemas.model import NUMBER_MAX
 
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
 
     from cli.records.parquet.rounding import Test
     from kraft_log.api_types import DecodeRequest
+    from schemas.eight_bytes import Verdict
     from schemas.value_types import SchemaTypes
 
 UNKNOWN_SCHEMAS_MAX: Final = 1_000
@@ -150,6 +152,7 @@ class Decoders:
         self._registered: dict[tuple[str, str], list[Decoder]] = {}
         self._schemas: dict[tuple[str, SchemaKey], tuple[int, SchemaTypes] | str] = {}
         self._unknown_counts = Counter[tuple[str, str]]()
+        self._verdicts: dict[tuple[str, str, int], Verdict] = {}
         self._decoders: dict[tuple[str, str, int, int], Decoder] = {}
 
     def find(self, topic: str, part: str, frame: Frame) -> Decoder | str:
@@ -158,6 +161,8 @@ class Decoders:
         if isinstance(found, str):
             return found
         schema_id, types = found
+        if frame.may_be_number and (reason := self._why_number(topic, part, schema_id)):
+            return reason
         root: int | None = types.root
         if types.messages:
             indexes, _ = message_indexes(frame.payload) or ([], 0)
@@ -216,6 +221,15 @@ class Decoders:
             self._unknown_counts[topic, part] += 1
             self._schemas[topic, key] = failure.message
         return self._schemas[topic, key]
+
+    def _why_number(self, topic: str, part: str, schema_id: int) -> str | None:
+        """Return why eight bytes that begin like this id are not decoded, or None if they are."""
+        key = topic, part, schema_id
+        if key not in self._verdicts:
+            self._verdicts[key] = fetch_verdict(self._client, *key)
+        if is_decoded(self._verdicts[key], is_key=part == "key"):
+            return None
+        return doubt_text(schema_id, topic) if self._verdicts[key] == "doubtful" else "it is a number of 8 bytes"
 
     def _id_of(self, topic: str, guid: str) -> int:
         request: DecodeRequest = {"schema_guid": guid, "payloads": []}

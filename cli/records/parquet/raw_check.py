@@ -31,10 +31,10 @@ class RawCheck:
 
     def _may_decode(self, part: str, frame: Frame) -> bool:
         """Whether the payload decodes here, or this user lacks the permission to find that out."""
-        decoder = self._decoders.find(self._topic, part, frame)
-        if isinstance(decoder, str):
-            return frame.schema in self._decoders.forbidden
         try:
+            decoder = self._decoders.find(self._topic, part, frame)
+            if isinstance(decoder, str):
+                return frame.schema in self._decoders.forbidden
             return not decoder.decode([frame.payload], 0, decoder.arrow).errors
         except RequestFailure as failure:
             if failure.status != HTTPStatus.FORBIDDEN:  # a writer needs no permission to read

@@ -21,15 +21,14 @@ export function textOf(octets) {
 }
 
 /** The id that serializers for a schema registry write before a value: a byte 0, then 4 bytes. Null if there is none. */
-function possibleSchemaOf(octets) {
+export function possibleSchemaOf(octets) {
   if (octets.length <= SCHEMA_BYTES || octets[0] !== 0) return null;
   const id = new DataView(octets.buffer, octets.byteOffset).getUint32(1);
   return id > 0 && id <= SCHEMA_ID_MAX ? id : null;
 }
 
-/** The same, but 8 bytes are a number, unless JSON follows the id. */
-export const schemaOf = (octets) =>
-  octets.length === 8 && jsonAfterSchema(octets) === null ? null : possibleSchemaOf(octets);
+/** The same, but 8 bytes may be a number, which only the node can tell. */
+export const schemaOf = (octets) => (octets.length === 8 ? null : possibleSchemaOf(octets));
 
 /** The JSON behind the id, or null. Avro may begin as JSON does. */
 export function jsonAfterSchema(octets) {

@@ -6,7 +6,7 @@ import { watchEdits } from "./form.js";
 import { count } from "./format.js";
 import { lineOf, parseHeaders } from "./header_lines.js";
 import { beginsAsDocument, indented, isJson } from "./json_text.js";
-import { octetsOf, schemaOf, textOf, toBase64, withoutSchema } from "./octets.js";
+import { octetsOf, possibleSchemaOf, schemaOf, textOf, toBase64, withoutSchema } from "./octets.js";
 import { call } from "./request.js";
 
 const SCHEMA_BYTES = 5;
@@ -179,7 +179,7 @@ function ignoreEnter(event) {
 function isLaterMessage({ part, stored }) {
   return (
     part?.decodedFrom === "PROTOBUF" &&
-    schemaOf(octetsOf(stored)) === part.schema_id &&
+    possibleSchemaOf(octetsOf(stored)) === part.schema_id &&
     octetsOf(stored)[SCHEMA_BYTES] !== 0
   );
 }
