@@ -212,7 +212,8 @@ async def test_without_its_schema_only_json_behind_an_id_is_shown_as_text(tab, c
     shown = {
         (1 << 24).to_bytes(8): "00 00 00 00 01 00 00 00",
         (1_795_368_160_366).to_bytes(8): "00 00 01 a2 04 48 0c 6e",
-        schema + b'"a"': 'schema 42 "a"',
+        schema + b'"a"': "00 00 00 00 2a 22 61 22",
+        schema + b'"ab"': 'schema 42 "ab"',
         schema + b'"0123456789abcdefg': "schema 42 00 00 00 00 2a 22 30 31",
         schema + b"{\x02a\x02": "schema 42 00 00 00 00 2a 7b 02 61 02",
         schema + json.dumps({"long": "x" * 5000}).encode(): 'schema 42 {"long": "xxx',
@@ -224,6 +225,7 @@ async def test_without_its_schema_only_json_behind_an_id_is_shown_as_text(tab, c
     await expect(tab.get_by_label("Record", exact=True)).to_contain_text("8 B")
     await expect(tab.get_by_label("Record", exact=True)).not_to_contain_text("schema")
     await expect(rows(tab).first).not_to_contain_text("schema")
+    await expect(rows(tab).nth(2)).not_to_contain_text("schema")
 
 
 HOSTILE = {

@@ -148,7 +148,7 @@ class RecordDecoder:
     async def _verdicts(
         self, topic: str, kinds: Collection[_Kind], schemas: dict[SchemaKey, KnownSchema]
     ) -> dict[_Kind, Verdict]:
-        """Return the verdicts for the kinds that may be numbers. Such a key is one if its schema is unknown."""
+        """Return the verdicts for the kinds that may be numbers (C6). Such a key is one if its schema is unknown."""
         verdicts: dict[_Kind, Verdict] = {}
         for is_key in (True, False):
             own = [kind for kind in kinds if kind.may_be_number and kind.is_key == is_key]

@@ -31,6 +31,8 @@ def row_bytes(array: pa.Array) -> pa.Array:
         own = pc.binary_join(pa.ListArray.from_arrays(offsets, row_bytes(members)), b"")
     elif pa.types.is_timestamp(arrow):
         own = array.cast(pa.timestamp("us", arrow.tz), safe=False).view(pa.binary(8)).cast(pa.binary())
+    elif pa.types.is_interval(arrow):
+        own = array.view(pa.binary(16)).cast(pa.binary())
     elif pa.types.is_binary(arrow) or pa.types.is_fixed_size_binary(arrow):
         own = array.cast(pa.binary())
     else:

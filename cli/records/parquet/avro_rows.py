@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 
 from cli.records.parquet.arrays import joined, members_of
 from cli.records.parquet.columns import DECIMAL_BYTES, Column
+from cli.records.parquet.json_rows import ASSUMED_UTC
 from wire.records import varint
 
 _UUID_BYTES: Final = 16
@@ -138,8 +139,10 @@ def _time_numbers(array: pa.Array, column: Column) -> pa.Array:
             _require(arrow == pa.date32())
         case "time":
             _require(pa.types.is_time(arrow))
+            array.validate(full=True)  # it may have the time 24:00
         case _:
-            _require(pa.types.is_timestamp(arrow) and (arrow.tz is None) == column.type.is_local)
+            _require(pa.types.is_timestamp(arrow))
+            _require((arrow.tz is None) == column.type.is_local or arrow.tz == ASSUMED_UTC)
     return array.cast(column.arrow).view(pa.int32() if column.arrow.bit_width == 32 else pa.int64())
 
 

@@ -223,7 +223,7 @@ class Decoders:
         return self._schemas[topic, key]
 
     def _why_number(self, topic: str, part: str, schema_id: int) -> str | None:
-        """Return why eight bytes that begin like this id are not decoded, or None if they are."""
+        """Return why eight bytes that begin like this id are not decoded, or None if they are (C6)."""
         key = topic, part, schema_id
         if key not in self._verdicts:
             self._verdicts[key] = fetch_verdict(self._client, *key)

@@ -10,7 +10,8 @@ from collections import deque
 from dataclasses import dataclass
 from functools import reduce
 from itertools import compress, pairwise
-from typing import TYPE_CHECKING, Any, Final
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 import pyarrow as pa
@@ -21,20 +22,23 @@ from cli.records.parquet import record_columns
 from cli.records.parquet.arrays import members_of, row_bytes
 from cli.records.parquet.avro_rows import avro_contents
 from cli.records.parquet.columns import column_of
-from cli.records.parquet.input_file import InputFile
+from cli.records.parquet.exported_fields import ExportedFields
 from cli.records.parquet.json_rows import UnfitValueError, json_values, text_of
 from cli.records.parquet.key_check import check_keys
 from cli.records.parquet.raw_check import unchecked_id_text
+from cli.records.parquet.reading.export_order import in_order
+from cli.records.parquet.reading.unusual_values import traits_of
 from cli.records.schema_types import schema_type_of
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 from schemas.framing import KEY_HEADER, VALUE_HEADER, prefix_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from cli.records.inputs.key_partitions import KeyPartitions
     from cli.records.inputs.record_times import TimeField
+    from cli.records.parquet.reading.input_file import InputFile
     from cli.records.producing.schema_encoding import SchemaEncoder
 
 Headers = tuple[tuple[str, bytes | None], ...]
@@ -48,6 +52,7 @@ _EXPORTED_TYPES: Final = {
     **dict.fromkeys(record_columns.RAW.values(), pa.binary()),
     **dict.fromkeys(record_columns.REST.values(), pa.string()),
     **dict.fromkeys(record_columns.TYPE_NAME.values(), pa.string()),
+    **dict.fromkeys(record_columns.ABSENT.values(), pa.string()),
     **dict.fromkeys(record_columns.SCHEMA_ID.values(), pa.int32()),
 }
 """The types to which the columns of an export are cast, because a tool that has rewritten it may have changed them."""
@@ -94,6 +99,18 @@ class _Contents:
                     f"--format ndjson, or remove the column {column} to accept that"
                 )
 
+    def of_exported(
+        self, array: pa.Array, name: str, rests: pa.Array, absents: pa.Array, *, is_json_text: bool
+    ) -> list[bytes]:
+        """Convert exported items. `absents` and `is_json_text` are explained at `ExportedFields`."""
+        contents = [b""] * len(array)
+        absents = absents.fill_null("")
+        for paths in absents.unique().to_pylist():
+            is_own = pc.equal(absents, paths)
+            own = ExportedFields(paths.split(","), is_json_text).restore(array.filter(is_own), self._column)
+            _fill(contents, is_own, self.of_typed(own, name, rests.filter(is_own)))
+        return contents
+
     def of_typed(self, array: pa.Array, name: str, rests: pa.Array | None = None) -> list[bytes]:
         """Convert the items of the column `name`, which is empty for whole rows."""
         has_rests = rests is not None and rests.null_count < len(rests)
@@ -128,67 +145,107 @@ def _fields_in(rest: msgspec.Raw) -> dict[str, msgspec.Raw]:
         raise UnfitValueError(f"{record_columns.REST['value']} is not an object") from None
 
 
-class ParquetInput:
-    """Reads one file. Rows are numbered from 1."""
+class _Held(NamedTuple):
+    """A batch between the two steps."""
 
-    def __init__(self, descriptor: int, options: ParquetOptions, notice: Callable[[str], None]) -> None:
-        self._file = InputFile(descriptor)
+    first: int
+    """The number of its first row."""
+    parts: Sequence[pa.StructArray]
+    """The rows, as `FileGroup.batches` yields them."""
+    file_name: str
+
+
+class ParquetInput:
+    """Reads files as one table, whose rows are numbered from 1."""
+
+    def __init__(self, files: Sequence[InputFile], options: ParquetOptions, notice: Callable[[str], None]) -> None:
+        """Raises Failure if a file lacks a column that the options name, or if exported files have no order."""
         self._options = options
         self._notice = notice
         self._noticed: set[str] = set()
-        self._held: deque[tuple[int, pa.StructArray]] = deque()
-        """The batches between the two steps, each with the number of its first row."""
+        self._held: deque[_Held] = deque()
         self._contents = {part: _Contents(part, options.encoders.get(part)) for part in ("key", "value")}
-        names = self._file.type.names
-        self._is_export = record_columns.TOMBSTONE in names
+        self._files = [file for file in files if file.rows_count]
+        for file in self._files:
+            self._check_columns(file)
+        self._groups = in_order(self._files)
+
+    def _check_columns(self, file: InputFile) -> None:
+        options = self._options
         time_name = None if options.time_field is None else options.time_field.name
         for option, name in (("--key-field", options.key_field), ("--time-field", time_name)):
-            if name is not None and name not in names:
-                listed = ", ".join(names)[:200]
-                raise Failure(printable(f"the file has no column {name!r} for {option}: it has {listed}"))
-        if self._is_export and options.key_field is None and options.key_partitions is not None:
-            check_keys(self._file, options.key_partitions, options.encoders.get("key"))
+            if name is not None and name not in file.names:
+                listed = ", ".join(file.names)[:200]
+                raise file.failure(f"the file has no column {name!r} for {option}: it has {listed}")
+        if record_columns.TOMBSTONE in file.names and options.key_field is None and options.key_partitions is not None:
+            check_keys(file, options.key_partitions, options.encoders.get("key"))
+
+    def check_rows(self) -> None:
+        """Read all files, and raise Failure for damage, or for a type or an unusual value that the target can't hold.
+
+        Converting everything twice would take too long, so only the batches that have something new are converted.
+        """
+        seen: set[object] = set()
+        for file in self._files:
+            first = 1
+            for batch in file.batches():
+                traits = {str(batch.type), *traits_of(batch)}
+                if not traits <= seen:
+                    seen |= traits
+                    deque(self._convert(range(first, first + len(batch)), [batch], file.name), maxlen=0)
+                first += len(batch)
 
     def rows(self, first_wanted: int) -> Iterator[InputRun]:
         """Yield runs whose values stand for the rows. `records` takes those of them from row `first_wanted` on."""
         first = 1
-        for batch in self._file.batches():
-            numbers = range(first, first + len(batch))
-            if numbers.stop > first_wanted:
-                self._held.append((first, batch))
-            yield InputRun(numbers, None, row_bytes(batch).to_pylist())
-            first = numbers.stop
+        for group in self._groups:
+            for parts in group.batches():
+                numbers = range(first, first + len(parts[0]))
+                if numbers.stop > first_wanted:
+                    self._held.append(_Held(first, parts, group.name))
+                own_bytes = (pc.if_else(part.is_valid(), row_bytes(part), None) for part in parts)
+                yield InputRun(numbers, None, pc.coalesce(*own_bytes).to_pylist())
+                first = numbers.stop
 
     def records(self, runs: Iterator[InputRun]) -> Iterator[InputRun]:
         """Yield the records for the runs of `rows`. If a row is unfit, yield those before it, and raise Failure."""
         for run in runs:
-            while self._held[0][0] + len(self._held[0][1]) <= run.numbers[0]:
+            while self._held[0].first + len(self._held[0].parts[0]) <= run.numbers[0]:
                 self._held.popleft()
-            first, batch = self._held[0]
-            if len(run) < len(batch):
-                batch = batch.take([number - first for number in run.numbers])
-            for converted in self._convert(run, batch):
+            first, parts, file_name = self._held[0]
+            if len(run) < len(parts[0]):
+                parts = [part.take([number - first for number in run.numbers]) for part in parts]
+            for converted in self._convert(run.numbers, parts, file_name):
                 splitter = RunSplitter()
                 yield from splitter.add(converted)
                 if not splitter.is_empty:
                     yield splitter.take()
 
-    def _convert(self, run: InputRun, batch: pa.StructArray) -> Iterator[InputRun]:
+    def _convert(self, numbers: Sequence[int], parts: Sequence[pa.StructArray], file_name: str) -> Iterator[InputRun]:
         """Whole columns are converted at once, so the unfit row is found by halving the batch."""
         try:
-            converted = self._records_of(run, batch)
+            converted = self._records_of(numbers, parts[0]) if len(parts) == 1 else self._mixed_records(numbers, parts)
         except (UnfitValueError, pa.ArrowInvalid, pa.ArrowNotImplementedError, pa.ArrowTypeError) as error:
-            if len(run) == 1:
-                raise Failure(printable(f"row {run.numbers[0]}: {error}")) from None
+            if len(numbers) == 1:
+                place = f" (in {file_name})" if file_name else ""
+                raise Failure(printable(f"row {numbers[0]}{place}: {error}")) from None
         else:
             yield converted
             return
-        for half in (slice(len(run) // 2), slice(len(run) // 2, None)):
-            yield from self._convert(run[half], batch[half])
+        for half in (slice(len(numbers) // 2), slice(len(numbers) // 2, None)):
+            yield from self._convert(numbers[half], [part[half] for part in parts], file_name)
 
-    def _records_of(self, run: InputRun, batch: pa.StructArray) -> InputRun:
+    def _mixed_records(self, numbers: Sequence[int], parts: Sequence[pa.StructArray]) -> InputRun:
+        lines: list[Line] = []
+        for part in parts:
+            if own := list(compress(numbers, part.is_valid().to_pylist())):
+                lines += self._records_of(own, part.filter(part.is_valid()))
+        return InputRun.of(sorted(lines, key=attrgetter("number")))
+
+    def _records_of(self, numbers: Sequence[int], batch: pa.StructArray) -> InputRun:
         options = self._options
         columns = dict(zip(batch.type.names, batch.flatten(), strict=True))
+        is_export = record_columns.TOMBSTONE in columns
         keys: list[Any] | None = None
         if options.key_field is not None:
             array = columns[options.key_field]
@@ -197,18 +254,22 @@ class ParquetInput:
         times_ms = None
         if options.time_field is not None:
             times_ms = _field_times_ms(columns[options.time_field.name], options.time_field)
-        elif self._is_export and record_columns.TIMESTAMP in columns:
+        elif is_export and record_columns.TIMESTAMP in columns:
             times_ms = _milliseconds(columns[record_columns.TIMESTAMP])
         nothing = [None] * len(batch)
-        if self._is_export:
-            return InputRun.of(self._exported_lines(run, columns, keys, times_ms or nothing))
+        if is_export:
+            return InputRun.of(self._exported_lines(numbers, columns, keys, times_ms or nothing))
         values = self._contents["value"].of_typed(batch, "")
         if times_ms is None and (keys is None or None not in keys):
-            return InputRun(run.numbers, keys, values)
-        return InputRun.of(list(map(Line, run.numbers, keys or nothing, values, [()] * len(run), times_ms or nothing)))
+            return InputRun(numbers, keys, values)
+        return InputRun.of(list(map(Line, numbers, keys or nothing, values, [()] * len(numbers), times_ms or nothing)))
 
     def _keys_of(self, array: pa.Array, name: str) -> list[bytes]:
         is_as_is = array.type in (pa.string(), pa.binary()) or pa.types.is_integer(array.type)
+        if pa.types.is_floating(array.type) and "key" not in self._options.encoders:
+            # pandas stores ids as floats if one is missing, and 1001.0 would be another key than 1001.
+            pairs = zip(array.to_pylist(), self._contents["key"].of_typed(array, name), strict=True)
+            return [b"%d" % number if number.is_integer() else text for number, text in pairs]
         if not is_as_is or "key" in self._options.encoders:
             return self._contents["key"].of_typed(array, name)
         contents = array.cast(pa.string()) if pa.types.is_integer(array.type) else array
@@ -216,25 +277,31 @@ class ParquetInput:
         return keys
 
     def _exported_lines(
-        self, run: InputRun, columns: dict[str, pa.Array], keys: list[Any] | None, times_ms: list[Any]
+        self, numbers: Sequence[int], columns: dict[str, pa.Array], keys: list[Any] | None, times_ms: list[Any]
     ) -> list[Line]:
+        stored = {name: array.type for name, array in columns.items()}
         for name, arrow in _EXPORTED_TYPES.items():
-            found = columns.get(name, pa.nulls(len(run)))
+            found = columns.get(name, pa.nulls(len(numbers)))
             columns[name] = (found.storage if found.type == pa.json_() else found).cast(arrow)
         headers = _headers_of(columns[record_columns.HEADERS])
         partitions = columns[record_columns.PARTITION]
         if keys is None:
-            keys = self._exported("key", columns, headers)
+            keys = self._exported("key", columns, headers, stored)
         else:
-            partitions = partitions if self._options.keeps_partitions else pa.nulls(len(run), pa.int32())
-            _remove_schema_header("key", headers, [True] * len(run))
-        values = self._exported("value", columns, headers)
+            partitions = partitions if self._options.keeps_partitions else pa.nulls(len(numbers), pa.int32())
+            _remove_schema_header("key", headers, [True] * len(numbers))
+        values = self._exported("value", columns, headers, stored)
         if pc.less(partitions, 0).true_count:
             raise UnfitValueError(f"{record_columns.PARTITION} is negative")
-        return list(map(Line, run.numbers, keys, values, headers, times_ms, partitions.to_pylist()))
+        return list(map(Line, numbers, keys, values, headers, times_ms, partitions.to_pylist()))
 
-    def _exported(self, part: str, columns: dict[str, pa.Array], headers: list[Headers]) -> list[bytes | None]:
-        """Return the keys or the values of an export. Each is either raw, or text, or typed, or null."""
+    def _exported(
+        self, part: str, columns: dict[str, pa.Array], headers: list[Headers], stored: Mapping[str, pa.DataType]
+    ) -> list[bytes | None]:
+        """Return the keys or the values of an export. Each is either raw, or text, or typed, or null.
+
+        `stored` has the columns that the file itself has, with their types there.
+        """
         name = record_columns.CONTENT[part]
         raws = columns[record_columns.RAW[part]]
         contents: list[bytes | None] = raws.to_pylist()
@@ -261,7 +328,7 @@ class ParquetInput:
             option = _SCHEMA_OPTIONS[part]
             self._notice_once(f"The {part}s had a schema, and are now written as JSON. To encode them, add {option}.")
         fields = {record_columns.field_name(own): columns[own] for own in columns if own not in record_columns.NAMES}
-        if part == "value" and record_columns.RAW[part] not in self._file.type.names:
+        if part == "value" and record_columns.RAW[part] not in stored:
             _check_filled([array, columns[record_columns.REST[part]], *fields.values()], is_typed)
         if part == "value" and (fields or name not in columns):
             if pc.and_(is_typed, array.is_valid()).true_count:
@@ -272,7 +339,12 @@ class ParquetInput:
         rests = columns[record_columns.REST[part]].filter(is_typed)
         if rests.null_count < len(rests):
             self._notice_once(f"What the column {record_columns.REST[part]} has is written in place of other columns.")
-        _fill(contents, is_typed, self._contents[part].of_typed(array.filter(is_typed), name, rests))
+        absents = columns[record_columns.ABSENT[part]].filter(is_typed)
+        is_json_text = stored.get(record_columns.REST[part]) == pa.string()
+        typed = self._contents[part].of_exported(
+            array.filter(is_typed), name, rests, absents, is_json_text=is_json_text
+        )
+        _fill(contents, is_typed, typed)
         _remove_schema_header(part, headers, is_typed.to_pylist())
         return contents
 

@@ -6,6 +6,7 @@ the forms of a value, such as a number or a text for a decimal. The node then ch
 
 import base64
 import math
+import struct
 import uuid
 from collections.abc import Callable
 from functools import partial
@@ -22,6 +23,10 @@ from cli.records.parquet.columns import Column
 if TYPE_CHECKING:
     from schemas.value_types import ValueField
 
+ASSUMED_UTC: Final = "+00:00"
+"""The zone of timestamps that are instants only by custom, as INT96 is. A field without a zone takes them too."""
+INFINITE_TIMES: Final = {bits: {2 ** (bits - 1) - 1: "infinity", 1 - 2 ** (bits - 1): "-infinity"} for bits in (32, 64)}
+"""The numbers that DuckDB stores for infinite dates and timestamps, by their width."""
 _EXACT_FLOATS_END: Final = 1 << 53
 _TEXT_KINDS: Final = ("string", "enum")
 
@@ -113,6 +118,8 @@ def _scalar_form(array: pa.Array, wanted: Column | None) -> tuple[pa.Array, Call
     if pa.types.is_decimal(arrow):
         is_text = kind in (*_TEXT_KINDS, "decimal")
         return array, lambda number: f"{number:f}" if is_text else msgspec.Raw(f"{number:f}")
+    if pa.types.is_interval(arrow):
+        return array, partial(_interval, wanted)
     if pa.types.is_temporal(arrow):
         return array.view(pa.int32() if arrow.bit_width == 32 else pa.int64()), _time_converter(arrow, wanted)
     return array, None
@@ -156,13 +163,29 @@ def _number(wanted: Column | None, number: float) -> float | str:
         is_whole = number.is_integer() and abs(number) < _EXACT_FLOATS_END
         return int(number) if is_whole and wanted is not None and wanted.kind == "integer" else number
     text = "NaN" if math.isnan(number) else f"{'-' if number < 0 else ''}Infinity"
-    if wanted is None or wanted.kind != "float" or wanted.type.bits is None:
-        raise ValueError(f"is {text}, which JSON lacks: make it null, or use --schema with a float of Avro or Protobuf")
+    if wanted is not None and (wanted.kind != "float" or wanted.type.bits is None):
+        raise ValueError(f"is {text}, which its field can't hold: make it null, or use a float of Avro or Protobuf")
     return text
+
+
+def _interval(wanted: Column | None, interval: pa.MonthDayNano) -> str:
+    months, days, nanoseconds = interval
+    if wanted is not None and wanted.type.format == "duration" and wanted.type.stored == "fixed":
+        if months < 0:
+            raise ValueError("is negative, which a duration of Avro can't be")
+        return _base64(struct.pack("<III", months, days, nanoseconds // 1_000_000))
+    if wanted is None or wanted.kind == "string":
+        return time_texts.interval_text(months, days, nanoseconds)
+    if months or wanted.kind != "duration":
+        raise ValueError(f"is {time_texts.interval_text(months, days, nanoseconds)}, which its field can't hold")
+    return time_texts.duration_text(days * time_texts.DAY_S * 10**9 + nanoseconds, 9)
 
 
 def _time_converter(arrow: pa.DataType, wanted: Column | None) -> Callable[[int], Any]:
     digits = time_texts.DIGITS[getattr(arrow, "unit", "s")]
+    is_local = wanted is not None and wanted.type.is_local
+    zone = getattr(arrow, "tz", None)
+    suffix = "Z" if zone and not (is_local and zone == ASSUMED_UTC) else ""
 
     def text(number: int) -> str:
         if pa.types.is_date(arrow):
@@ -171,14 +194,40 @@ def _time_converter(arrow: pa.DataType, wanted: Column | None) -> Callable[[int]
             return time_texts.time_text(number, digits)
         if pa.types.is_duration(arrow):
             return time_texts.duration_text(number, digits)
-        return time_texts.timestamp_text(number, digits) + ("Z" if arrow.tz else "")
+        return time_texts.timestamp_text(number, digits) + suffix
 
     def convert(number: int) -> Any:
         try:
             return text(number)
         except OverflowError:
-            if wanted is not None and wanted.arrow == arrow and wanted.type.stored in ("int", "long"):
-                return number  # Avro takes a time as its stored number too
-            raise ValueError(f"has the number {number}, which is out of range for {arrow}") from None
+            stored = _avro_number(number, arrow, wanted)
+            return _boundless(number, arrow, wanted) if stored is None else stored
 
     return convert
+
+
+def _avro_number(number: int, arrow: pa.DataType, wanted: Column | None) -> int | None:
+    """Return the number that a field of Avro stores for a date or timestamp, and takes too, or None."""
+    if wanted is None or wanted.type.stored not in ("int", "long"):
+        return None
+    if wanted.kind == "date" and pa.types.is_date(arrow):
+        return number
+    if wanted.kind != "timestamp" or not pa.types.is_timestamp(arrow):
+        return None
+    if number in INFINITE_TIMES[64]:  # it is the same in every unit
+        return number
+    scaled, rest = divmod(number * 10 ** time_texts.DIGITS[wanted.arrow.unit], 10 ** time_texts.DIGITS[arrow.unit])
+    return None if rest or (arrow.tz is None) != wanted.type.is_local else int(scaled)
+
+
+def _boundless(number: int, arrow: pa.DataType, wanted: Column | None) -> str:
+    """Return an infinite date or timestamp, or the end of a day. Raise ValueError for another time out of range."""
+    if pa.types.is_time(arrow):
+        text = "24:00:00" if number == time_texts.DAY_S * 10 ** time_texts.DIGITS[arrow.unit] else None
+    else:
+        text = INFINITE_TIMES[arrow.bit_width].get(number)
+    if text is None:
+        raise ValueError(f"has the number {number}, which is out of range for {arrow}")
+    if wanted is None or wanted.kind == "string":
+        return text
+    raise ValueError(f"is {text}, which its field can't hold: make it null, or use a string")

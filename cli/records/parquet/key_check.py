@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from cli.records.inputs.key_partitions import SplitKeysFailure
 from cli.records.parquet import record_columns
 from cli.records.parquet.arrays import members_of
-from cli.terminal.failure import Failure
 from schemas.framing import KEY_HEADER
 
 if TYPE_CHECKING:
     from cli.records.inputs.key_partitions import KeyPartitions
-    from cli.records.parquet.input_file import InputFile
+    from cli.records.parquet.reading.input_file import InputFile
     from cli.records.producing.schema_encoding import SchemaEncoder
 
 _KEY: Final = record_columns.CONTENT["key"]
@@ -27,7 +27,7 @@ _COLUMNS: Final = (record_columns.PARTITION, record_columns.PARTITIONS_COUNT, _K
 def check_keys(file: InputFile, partitions: KeyPartitions, encoder: SchemaEncoder | None) -> None:
     """Raise Failure if a key of the export may belong in another partition. `encoder` is that of `--key-schema`."""
     wanted = _COLUMNS if encoder is None else (*_COLUMNS, record_columns.HEADERS)
-    names = [name for name in wanted if name in file.type.names]
+    names = [name for name in wanted if name in file.names]
     if record_columns.PARTITION not in names:
         return
     first = 1
@@ -36,7 +36,11 @@ def check_keys(file: InputFile, partitions: KeyPartitions, encoder: SchemaEncode
         try:
             _check_batch(columns, first, partitions, encoder)
         except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
-            raise Failure(f"the columns {', '.join(names)} are not as kraft consume writes them: {error}") from None
+            raise file.failure(
+                f"the columns {', '.join(names)} are not as kraft consume writes them: {error}"
+            ) from None
+        except SplitKeysFailure as failure:
+            raise SplitKeysFailure(file.failure(failure.message).message, failure.exit_code) from None
         first += len(batch)
 
 

@@ -36,6 +36,18 @@ def duration_text(number: int, digits: int) -> str:
     return f"{'-' if number < 0 else ''}{seconds}{_fraction_text(fraction, digits)}s"
 
 
+def interval_text(months: int, days: int, nanoseconds: int) -> str:
+    """Return an interval as in ISO 8601, such as `P14M3DT1H30M`. Only its months may be negative, and then alone."""
+    seconds, fraction = divmod(nanoseconds, 10**9)
+    minutes, seconds = divmod(seconds, 60)
+    hours, minutes = divmod(minutes, 60)
+    date = "".join(f"{count}{unit}" for count, unit in ((abs(months), "M"), (days, "D")) if count)
+    time = "".join(f"{count}{unit}" for count, unit in ((hours, "H"), (minutes, "M")) if count)
+    if seconds or fraction or not (date or time):
+        time += f"{seconds}{_fraction_text(fraction, 9)}S"
+    return f"{'-' if months < 0 else ''}P{date}{time and 'T'}{time}"
+
+
 def _fraction_text(fraction: int, digits: int) -> str:
     """Return a fraction of a second with as few groups of three digits as it needs."""
     if not fraction:

@@ -3,6 +3,7 @@
 import io
 import itertools
 import json
+import shutil
 import sys
 
 import pyarrow as pa
@@ -84,6 +85,16 @@ def node():
         with made.client() as client:
             client.api.update_global_config({"compatibility": "NONE"})
         yield made
+
+
+@pytest.fixture(scope="module")
+def spark():
+    sql = pytest.importorskip("pyspark.sql")
+    if shutil.which("java") is None:
+        pytest.skip("Spark needs Java")
+    builder = sql.SparkSession.builder.master("local[1]").config("spark.ui.enabled", "false")
+    with builder.config("spark.driver.host", "127.0.0.1").config("spark.driver.bindAddress", "127.0.0.1").getOrCreate():
+        yield
 
 
 @pytest.fixture

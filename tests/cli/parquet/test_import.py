@@ -1,7 +1,6 @@
 """`kraft produce --input parquet` against a real node."""
 
 import datetime as dt
-import math
 import re
 import subprocess
 import uuid
@@ -14,6 +13,7 @@ import pytest
 from cli.client.http_client import RequestFailure
 from cli.records.parquet import decoding
 from cli.records.parquet.input_records import ParquetInput, ParquetOptions
+from cli.records.parquet.reading.input_file import InputFile
 from cli.records.schema_types import fetch_types
 from cli.terminal.failure import Failure
 from scripts.bench.nodes import KRAFT
@@ -90,7 +90,6 @@ def test_null_gives_a_field_its_default_and_whole_floats_are_integers(site):
         ({"type": "fixed", "name": "F", "size": 1}, [b"a", b"ab"]),
         ({"type": "array", "items": "int"}, [[1], [None]]),
         ({"type": "map", "values": "int"}, TWICE),
-        (None, [1.0, math.nan]),
         (None, pa.array(["1", '1,"b":2'], pa.json_())),
         (None, TWICE),
     ],
@@ -278,9 +277,9 @@ def test_no_damaged_byte_crashes_the_reader_or_changes_a_value_unnoticed(tmp_pat
 
     def read(content):
         (tmp_path / "file").write_bytes(content)
-        with (tmp_path / "file").open() as file:
-            reader = ParquetInput(file.fileno(), ParquetOptions(None, None, {}), print)
-            return [line.value for run in reader.records(reader.rows(1)) for line in run]
+        reader = ParquetInput([InputFile(tmp_path / "file", "file", {})], ParquetOptions(None, None, {}), print)
+        reader.check_rows()
+        return [line.value for run in reader.records(reader.rows(1)) for line in run]
 
     for at in range(len(whole)):
         with suppress(Failure):

@@ -4,7 +4,6 @@ import json
 import math
 import os
 import random
-import shutil
 import uuid
 from contextlib import suppress
 from decimal import Decimal
@@ -120,16 +119,6 @@ def export_history(site, number):
 def test_x3_readers_give_the_written_values_of_a_random_history_or_their_plain_calls_fail(site, number):
     lake, has_one_schema = export_history(site, number)
     lake.check_readers(READERS, has_one_schema=has_one_schema)
-
-
-@pytest.fixture(scope="module")
-def spark():
-    sql = pytest.importorskip("pyspark.sql")
-    if shutil.which("java") is None:
-        pytest.skip("Spark needs Java")
-    builder = sql.SparkSession.builder.master("local[1]").config("spark.ui.enabled", "false")
-    with builder.config("spark.driver.host", "127.0.0.1").config("spark.driver.bindAddress", "127.0.0.1").getOrCreate():
-        yield
 
 
 @pytest.mark.usefixtures("spark")
