@@ -22,6 +22,23 @@ class TopicPartition(NamedTuple):
     partition: int
 
 
+class OffsetLag(NamedTuple):
+    """A group's lag in records, in one partition or in several."""
+
+    known_count: int = 0
+    is_lower_bound: bool = False
+    """Whether more may wait, because it is unknown where a consumer without a commit has begun."""
+
+    @property
+    def lag(self) -> int | None:
+        """The figure to show. It is None instead of a 0 that may be false."""
+        return None if self.is_lower_bound and not self.known_count else self.known_count
+
+
+PartitionLags = list[tuple[TopicPartition, OffsetLag | None]]
+"""A group's lag in each of its partitions, or None where the leader has not responded."""
+
+
 class CommittedOffset(NamedTuple):
     """A group's position in one partition: the offset of the next record to read."""
 

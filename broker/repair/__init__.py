@@ -9,6 +9,7 @@ A reader, the cleaner or `scrubber.py` finds a gap. The table in `core.py` names
 - `whole_copies.py` has the replica copy its leader's whole log.
 
 `full_followers.py` uses such a copy to free an intact, compacted log that has filled a follower's disk (L12).
+`producer_snapshots.py` gives a replica that begins an empty log its leader's producers (S13).
 
 `kraft partition repair` lets an operator accept a loss: `accepted_losses.py` gives up a gap, and `lost_ends.py` the end
 of a log. `findings.py` has the texts with which health reports damage.

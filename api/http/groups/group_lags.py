@@ -30,9 +30,9 @@ from api.http.routing.path_templates import GROUP
 from api.http.routing.resources import Links
 from api.http.topics.partition_states import StateQuery, States, partition_states
 from broker.groups.group import Group, GroupMember, GroupType
-from broker.groups.lag.standstill import OffsetLag, Standstill, TimeLag, offset_lag, total_lag
+from broker.groups.lag.standstill import Standstill, TimeLag, offset_lag, total_lag
 from broker.groups.lag.watched_group import committed_offset
-from broker.groups.offsets import CommittedOffset, TopicPartition
+from broker.groups.offsets import CommittedOffset, OffsetLag, TopicPartition
 from broker.steps import Pace, gather, keep, sort
 from metadata.access.acls import ResourceType
 

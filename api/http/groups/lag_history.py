@@ -16,7 +16,8 @@ from aiohttp import web
 
 from api.http.groups.queue_counts import rates_of
 from broker.groups.group import GroupType
-from broker.groups.lag.standstill import OffsetLag, total_lag
+from broker.groups.lag.standstill import total_lag
+from broker.groups.offsets import OffsetLag
 from broker.shares.deliveries import JobRates
 from broker.steps import Pace, sort
 from broker.traffic_history import HOUR_MS

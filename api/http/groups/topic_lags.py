@@ -30,8 +30,8 @@ from api.http.routing.paths import is_forwarded
 from api.http.routing.resources import Links
 from broker.groups.group import Group, GroupType
 from broker.groups.host import OFFSETS_TOPIC
-from broker.groups.lag.standstill import OffsetLag, Standstill, TimeLag
-from broker.groups.offsets import TopicPartition
+from broker.groups.lag.standstill import Standstill, TimeLag
+from broker.groups.offsets import OffsetLag, TopicPartition
 from broker.shares.deliveries import JobRates
 from broker.steps import Pace, collect, sort
 from broker.traffic_history import HOUR_MS

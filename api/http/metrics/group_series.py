@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 from api.http.metrics.exposition import Family, labels_of
 from api.http.metrics.partition_series import named_topics
-from broker.groups.lag.standstill import OffsetLag, total_lag
+from broker.groups.lag.standstill import total_lag
+from broker.groups.offsets import OffsetLag
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -19,7 +19,7 @@ from uuid import UUID
 
 from msgspec import Struct
 
-from broker.groups.offsets import TopicPartition
+from broker.groups.offsets import OffsetLag
 
 ABSENCE_MS: Final = 600_000
 """How long a partition may have no consumer and still be stuck. Kubernetes restarts a crashed pod within 5 minutes."""
@@ -57,23 +57,6 @@ class Unread(Struct, frozen=True, array_like=True, gc=False):
     """If `offset` is in remote storage: the local log has no readable record before this offset."""
     high_watermark: int | None = None
     """None from a leader of release 0.15.0."""
-
-
-class OffsetLag(NamedTuple):
-    """A group's lag in records, in one partition or in several."""
-
-    known_count: int = 0
-    is_lower_bound: bool = False
-    """Whether more may wait, because it is unknown where a consumer without a commit has begun."""
-
-    @property
-    def lag(self) -> int | None:
-        """The figure to show. It is None instead of a 0 that may be false."""
-        return None if self.is_lower_bound and not self.known_count else self.known_count
-
-
-PartitionLags = list[tuple[TopicPartition, OffsetLag | None]]
-"""A group's lag in each of its partitions, or None where the leader has not responded."""
 
 
 def total_lag(lags: Iterable[OffsetLag | None]) -> OffsetLag | None:

@@ -32,10 +32,10 @@ if TYPE_CHECKING:
     from broker.calls.broker_calls import BrokerCalls
     from broker.groups.group import Group
     from broker.groups.host import GroupHost
-    from broker.groups.lag.standstill import PartitionLags, Standstill
+    from broker.groups.lag.standstill import Standstill
     from broker.groups.lag.unread_records import OnResponse, Question
     from broker.groups.lag.watched_group import Readers
-    from broker.groups.offsets import TopicPartition
+    from broker.groups.offsets import PartitionLags, TopicPartition
     from broker.groups.shard import GroupShard
     from broker.node_context import NodeContext
     from metadata.delta import Delta

@@ -11,7 +11,7 @@ from uuid import UUID
 from msgspec import Struct
 
 from broker.calls.messages import BrokerCall
-from broker.groups.lag.standstill import PartitionLags
+from broker.groups.offsets import PartitionLags
 from broker.groups.share.settings import Presets
 from broker.shares.context import ShareContext
 from broker.steps import Pace

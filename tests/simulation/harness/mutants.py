@@ -24,7 +24,7 @@ from broker.disks.torn_logs import TornLogs
 from broker.errors import OutcomeUnknownError
 from broker.handovers.unfit_handover import UnfitHandover
 from broker.leader_confirmations import LeaderConfirmations
-from broker.producer_snapshots import ProducerSnapshots
+from broker.repair.producer_snapshots import ProducerSnapshots
 from broker.replication.fetcher import STALE_POLL_S, LeaderFetcher
 from broker.replication.fetchers import Fetchers
 from broker.replication.replica import Fetched, Replica

@@ -7,10 +7,10 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from broker.errors import StoreUnavailableError
-from broker.producer_snapshots import ProducerSnapshots
 from broker.remote import leaders, uploads
 from broker.remote.reads import TieredReads
 from broker.remote.sweep import Sweep
+from broker.repair.producer_snapshots import ProducerSnapshots
 from logstore.log_answers import OffsetOutOfRangeError
 from logstore.partition_log import PartitionLog
 from metadata.remote.remote_state import NOTHING_UPLOADED
