@@ -35,7 +35,7 @@ def outcome_of(scenario: type, path: str, code: str, *, step: str | None = None,
 
 @pytest.mark.parametrize("scenario", [ShareConsumer, pytest.param(HttpJobs, marks=pytest.mark.ci)])
 def test_l11_a_queue_loses_no_job_to_a_bug_while_it_hands_out_jobs(scenario):
-    assert outcome_of(scenario, "broker/shares/partition.py", "self._runs.append(run)") == "reloaded"
+    assert outcome_of(scenario, "broker/shares/offset_runs.py", "self._runs.append(run)") == "reloaded"
 
 
 def test_l11_a_deleted_group_keeps_no_offsets_after_a_bug_in_its_write():

@@ -358,4 +358,5 @@ async def test_needs_about_bodies_have_one():
     """Otherwise the matrix could not name a topic there."""
     for route in routes():
         named_in = {need.named_in for need in route.needs}
-        assert route.body is not None or NamedIn.BODY not in named_in or route.path.endswith("/records"), name_of(route)
+        has_own_request = route.path.endswith(("/records", "/jobs:state"))
+        assert route.body is not None or NamedIn.BODY not in named_in or has_own_request, name_of(route)

@@ -73,6 +73,7 @@ async def test_a_member_that_has_committed_nothing_reads_the_topic_with_an_unkno
     assert (one["topic_name"], one["lag"], one["members_count"], one["state"]) == ("t", None, 1, "STABLE")
     assert one["is_lower_bound"]
     await api("DELETE", "/consumers/new/instances/i")
+    assert (await api("DELETE", f"{C}/consumer-groups/new")).status == 204
 
 
 async def test_the_samples_of_the_last_hour_are_kept(api):

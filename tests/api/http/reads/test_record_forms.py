@@ -60,7 +60,7 @@ def test_the_records_of_a_group_are_its_offsets_and_members():
     at = TopicPartition("orders", 2)
     key = {"group": "billing", "topic": "orders", "partition": 2}
     value = {"offset": 42, "leader_epoch": 3, "metadata": "m", "commit_timestamp_ms": 9, "expire_timestamp_ms": None}
-    value |= {"topic_id": None}
+    value |= {"topic_id": None, "checked_count": 0}
     assert decoded(offset_record("billing", at, CommittedOffset(42, 3, "m", 9))) == (key, value)
     assert decoded(offset_record("billing", at, None)) == (key, None)
     member = MemberMetadata(

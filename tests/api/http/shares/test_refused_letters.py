@@ -145,7 +145,7 @@ async def test_a_retry_does_not_call_a_new_letter_missing_nor_any_letter_after_a
     with monkeypatch.context() as patch:
         # The question comes after the command has chosen its letters.
         patch.setattr(
-            "cli.jobs.retry._confirm",
+            "cli.jobs.retry._confirm_retry",
             lambda *_, **__: asyncio.run_coroutine_threadsafe(fail_second_job(), loop).result(),
         )
         assert await kraft("group", "retry", queue.name) == (0, "Retrying: 1 dead letter. Still waiting: 1.")
