@@ -235,10 +235,11 @@ async def _lags(request: web.Request, context: Context) -> tuple[Lags, set[int]]
     The followers of a silent leader have no lag in the result. A forwarded request gets only this leader's view.
     """
     node = context.node
+    image = node.image  # while the others are asked, a silent leader's partitions may get new leaders
     found = [_local_lags(context)]
     silent_ids = set[int]()
     if not is_forwarded(request):
-        others = [b for b in node.image.brokers.values() if b.broker_id != node.broker_id and not b.fenced]
+        others = [b for b in image.brokers.values() if b.broker_id != node.broker_id and not b.fenced]
         answers = await asyncio.gather(*(_request_lags(context, broker) for broker in others))
         found += [lags for lags in answers if lags is not None]
         silent_ids = {broker.broker_id for broker, lags in zip(others, answers, strict=True) if lags is None}
@@ -246,7 +247,7 @@ async def _lags(request: web.Request, context: Context) -> tuple[Lags, set[int]]
     for lags in found:
         for broker_id, lag in lags.items():
             merged[broker_id] = _merge(merged.get(broker_id), lag)
-    unknown_ids = _followers_of(node.image, silent_ids) if silent_ids else set()
+    unknown_ids = _followers_of(image, silent_ids) if silent_ids else set()
     return {broker_id: lag for broker_id, lag in merged.items() if broker_id not in unknown_ids}, silent_ids
 
 
