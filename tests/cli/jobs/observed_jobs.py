@@ -85,12 +85,30 @@ if "ONLY_ASYNC" not in os.environ:
 tasks = {function.__name__: jobs.task(function) for function in functions}
 tasks["fail_by_rule"] = jobs.task(fail_async, name="fail_by_rule", retry_on=())
 
+if "OUTBOX" in os.environ:
+    import sqlalchemy
+
+    from kraft_log.outbox import Outbox
+
+    engine = sqlalchemy.create_engine("sqlite:///app.db")
+    outbox = Outbox(engine)
+
+
+def enqueue(task, options, arguments):
+    if "OUTBOX" in os.environ:
+        outbox.create_tables()
+        with engine.begin() as tx:
+            task.using(outbox=tx, **options).enqueue(*arguments)
+    else:
+        task.using(**options).enqueue(*arguments)
+
+
 if __name__ == "__main__":
     jobs.declare()
     context.attach(baggage.set_baggage("email", "alice@example.com"))
     with tracer.start_as_current_span("request"), sentry_sdk.start_span(name="request"):
         sys.stdout.write(sentry_sdk.get_traceparent())
         for name, options, arguments in json.loads(sys.argv[1]):
-            tasks[name].using(**options).enqueue(*arguments)
+            enqueue(tasks[name], options, arguments)
     if sys.argv[2:] == ["drain"]:
         jobs.drain()

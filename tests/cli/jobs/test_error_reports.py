@@ -123,6 +123,18 @@ def test_a_delivery_continues_the_trace_and_has_nothing_of_another_job(applicati
         assert "baggage" not in record.headers
 
 
+def test_a_job_of_an_outbox_continues_the_trace_of_its_transaction(application, kraft_client, kraft_topic):
+    pytest.importorskip("sqlalchemy")
+    application.environment["OUTBOX"] = "1"
+    sentry_ids = application.enqueue(call("succeed"), call("fail", "bob", delay_s=0.001))
+    assert list(kraft_client.read(kraft_topic)) == []
+    application.run(KRAFT, "work", "--outbox", "observed_jobs:outbox", "--drain")
+    application.run(*WORK, "--drain")
+    assert application.failures() == {("fail", "KeyError"): 2}
+    check_one_trace(application, sentry_ids, {("succeed", False): 1, ("fail", True): 2})
+    assert [record for record in kraft_client.read(kraft_topic) if "baggage" in record.headers] == []
+
+
 @pytest.mark.parametrize(
     ("name", "error", "variable"),
     [
