@@ -29,7 +29,7 @@ from broker.access.changes import log_change
 from broker.groups.share.state import SharedPartition
 from broker.schedules.records import DUE_HEADER, ID_HEADER
 from broker.shares.calls import CancelRef, FindJob, FindRef, RefReport, SearchRecords
-from broker.shares.dead_letters import HEADER_PREFIX
+from broker.shares.dead_letters import HEADER_PREFIX, earliest_letter_ms
 from kraft_log.core.queues.ref_texts import ScheduledJob, UnplacedJob, WrittenJob, parse_ref
 from metadata import features
 from metadata.access.acls import Operation, ResourceType
@@ -200,7 +200,7 @@ class _Trail:
             return await self._written(topic, WrittenJob(topic.name, partition, offset, digest))
         if fate == "cancelled":
             return cancelled
-        if self._may_have_lost and (letter := await self._find_letter(topic, headers, due_ms)) is not None:
+        if (letter := await self._find_letter(topic, headers, due_ms)) is not None:
             return self._dead(letter)
         return self._without_place("gone", _NO_RECORD)
 
@@ -254,15 +254,17 @@ class _Trail:
         )
 
     async def _find_letter(
-        self, topic: Topic, headers: Headers, since_ms: int, digest: str | None = None
+        self, topic: Topic, headers: Headers, job_ms: int, digest: str | None = None
     ) -> DeadLetter | None:
-        """Return the waiting dead letter with these headers. A dead letter has the timestamp of its job."""
-        letters_topic = self._received.context.node.image.topic(self._letters_name)
+        """Return the waiting dead letter with these headers. `job_ms` is at most the timestamp of its job."""
+        node = self._received.context.node
+        letters_topic = node.image.topic(self._letters_name)
         if letters_topic is None:
             self._may_have_lost = True
             return None
         origin = {"group": self._received.group_id, "topic": topic.name}
         headers = headers + [(HEADER_PREFIX + name, text.encode()) for name, text in origin.items()]
+        since_ms = earliest_letter_ms(node, topic, letters_topic, job_ms)
         async for partition, offset, found_digest in self._search(letters_topic, headers, since_ms):
             if digest in (None, found_digest) and (letter := await waiting_letter(self._received, partition, offset)):
                 return letter

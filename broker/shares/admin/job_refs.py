@@ -9,7 +9,7 @@ from msgspec import structs
 from broker.clock import Clock
 from broker.groups.share.state import CancelKind
 from broker.shares.admin.job_actions import cancel_refusal
-from broker.shares.admin.job_reports import report_job
+from broker.shares.admin.job_reports import CANCELLED_NOTE, report_job
 from broker.shares.admin.letter_review import JobReader
 from broker.shares.calls import CancelRef, FindRef, JobReport, RefReport
 from broker.shares.queue import Queue
@@ -32,10 +32,15 @@ async def cancel_ref(queue: Queue, call: CancelRef, clock: Clock) -> RefReport:
     now_ms = queue.end_due_locks()
     report = _report(queue, call, record, now_ms)
     if report.job.state in ("waiting", "delayed", "running") and not report.is_cancelled:
-        refusal = None if report.job.state == "running" else cancel_refusal(queue, call.offset)
-        if refusal is None:
+        is_running = report.job.state == "running"
+        if not is_running and (refusal := cancel_refusal(queue, call.offset)) is not None:
+            report = structs.replace(report, refusal=refusal)
+        else:
             queue.core.withdraw(call.offset)
-        report = structs.replace(_report(queue, call, record, clock.monotonic_ms()), refusal=refusal)
+            # The queue may have passed so many later cancelled jobs now that it has forgotten this one already.
+            ended = JobReport(queue.partition, call.offset, "finished", note=CANCELLED_NOTE)
+            job = report_job(queue, call.offset, clock.monotonic_ms()) if is_running else ended
+            report = structs.replace(report, job=job, is_cancelled=True)
     await queue.store()  # also without a change, because a replaced leader would not know the job's state (S23)
     return report
 

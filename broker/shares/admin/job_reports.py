@@ -22,6 +22,7 @@ _STATES: Final[dict[RecordState, JobState]] = {
     EXHAUSTED: "dying",
 }
 _RANKS: Final = {state: rank for rank, state in enumerate(get_args(JobState))}
+CANCELLED_NOTE: Final = "it was cancelled"
 
 
 def position_in_list(job: JobReport) -> tuple[object, ...]:
@@ -88,7 +89,7 @@ def report_job(queue: Queue, offset: int, now_ms: float) -> JobReport:
         return _report(queue, run, offset, now_ms)
     cancel = core.cancels.kind_at(offset)
     if cancel is CancelKind.FINISHED:
-        return JobReport(*position, "finished", note="it was cancelled")
+        return JobReport(*position, "finished", note=CANCELLED_NOTE)
     if cancel is CancelKind.REJECTED:
         return JobReport(*position, "dying", 0, reason=queue.letters.reason(offset), note=CANCELLED_AHEAD)
     if offset < core.next_offset:

@@ -2,16 +2,20 @@
 
 import base64
 import datetime as dt
+import time
 
 import pytest
 import pytest_asyncio
 
+from broker.groups.share import cancels
+from broker.replication.replica import ACKS_ALL
 from broker.shares import limits
 from broker.shares.admin import job_actions, queue_health
 from kraft_log.core.queues.ref_texts import scheduled_ref, written_ref
 from tests.api.http.harness.queues import HttpQueue, retry, run_command, values
 from tests.api.http.harness.real_groups import C, group_cluster
 from tests.waiting import until
+from wire.record_batch import build_batch
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 HOUR_MS = 3_600_000
@@ -141,6 +145,38 @@ async def test_a_reference_follows_a_scheduled_job_that_an_operator_runs_early(n
     await queue.described(lag=0)
 
 
+async def test_q2_a_cancel_says_so_although_the_queue_passes_more_cancelled_jobs_than_it_remembers(nodes, monkeypatch):
+    monkeypatch.setattr(cancels, "REMEMBERED_MAX", 2)
+    queue, refs = await declared(nodes, *"abcd")
+    assert [await cancel(queue, ref) for ref in reversed(refs)] == ["cancelled"] * 4
+
+
+async def test_a_dead_scheduled_job_is_found_after_a_trim_that_has_left_older_timestamps(nodes):
+    queue, _ = await declared(nodes)
+    ref = await schedule(queue, "dies", delay_s=0)
+    await queue.acknowledge("reject", await queue.acquire(**WAIT))
+    await queue.described(dead_count=1)
+    await queue.produce_keyed("-")  # its timestamp is in 1970
+    trim = await nodes("POST", f"{C}/topics/{queue.name}/partitions/0/records:trim", json={"before_offset": 1})
+    assert trim.status == 200, trim
+    assert await states(queue, [ref]) == ["dead"]
+
+
+async def test_a_dead_job_is_found_although_its_timestamp_is_later_than_that_of_its_letter(nodes):
+    queue, _ = await declared(nodes)
+    await nodes.cluster.led(f"dlq.{queue.name}", 1)
+    changes = {"data": [{"name": "retention.ms", "value": str(24 * HOUR_MS)}]}
+    path = f"{C}/topics/dlq.{queue.name}/configs:alter"
+    assert (await nodes("POST", path, json=changes)).status == 204
+    await until(lambda: len({node.image.applied_index for node in nodes.cluster.running_nodes}) == 1)
+    ahead_ms = int(time.time() * 1000) + HOUR_MS // 2
+    replica = nodes.cluster.leader(queue.topic).node.replica(queue.topic.topic_id, 0)
+    await replica.append(build_batch([(None, b"early", (), ahead_ms)]), acks=ACKS_ALL, timeout_ms=60_000)
+    await queue.acknowledge("reject", await queue.acquire(**WAIT))
+    await queue.described(dead_count=1)
+    assert await states(queue, [written_ref(queue.name, 0, 0, b"early")]) == ["dead"]
+
+
 @pytest.mark.ci
 async def test_a_reference_never_names_the_job_of_a_recreated_topic(nodes):
     queue, old = await declared(nodes, "old")
@@ -195,3 +231,27 @@ async def test_q5_waiting_retries_use_up_only_a_limit_of_locks_that_a_user_has_s
     ordered, _ = await declared(nodes, "first", "second", share_partition_max_record_locks=1)
     await ordered.acknowledge("release", await ordered.acquire(**WAIT), delay_ms=HOUR_MS)
     assert await ordered.acquire() == []
+
+
+@pytest.mark.long
+async def test_q5_100_000_waiting_retries_outlast_leader_and_coordinator_on_nodes_with_2_gib(tmp_path):
+    settings = [f"node.memory.bytes={2 * 2**30}", "default.replication.factor=3"]
+    async with group_cluster(tmp_path, settings=settings) as api:
+        queue, _ = await declared(api, replicas=3)
+        for _ in range(50):
+            await queue.produce_keyed(*["-"] * 2_000)
+            jobs = await queue.acquire(2_000, lock_ms=600_000, **WAIT)
+            for half in 0, 1:  # so that each job is a range of its own
+                await queue.acknowledge("release", jobs[half::2], delay_ms=HOUR_MS + half)
+        for role in "leader", "coordinator":
+            gone = api.cluster.leader(queue.topic).node.broker_id if role == "leader" else api.coordinator(queue.name)
+            await api.cluster.members[gone].stop()
+            await queue.described(node=gone % 3 + 1, lag=100_000, delayed_count=100_000)
+            await api.cluster.start_node(gone)
+            await until(lambda: all(one.is_ready and one.node.health().healthy for one in api.cluster.nodes))
+            await queue.produce(role)
+            jobs = await queue.acquire(**WAIT)
+            assert values(jobs) == [role]
+            await queue.acknowledge("accept", jobs)
+        last = await found(queue, written_ref(queue.name, 0, 99_999, b"-"))
+        assert (last["state"], last["delivery_count"]) == ("delayed", 1)
