@@ -30,9 +30,10 @@ async def test_the_check_objects_to_a_release_that_has_left_out_state_without_no
     of_release_4 = replace(present, writer_version=0, metadata_version=0)
     of_release_3 = replace(of_release_4, history=None)
     await store.put(checkpoint_key(1), encode_checkpoint(of_release_4))
-    await kraft(source, *check)
+    assert "lacks the cancelled jobs of queues:" in (await kraft(source, *check, code=1)).err
     await store.put(checkpoint_key(1), encode_checkpoint(of_release_3))
     assert "lacks the cluster's schedules" in (await kraft(source, *check, code=1)).err
+    assert not state_unknown_to_writer(of_release_4, replace(present, metadata_version=15))
     assert state_unknown_to_writer(of_release_3, of_release_4)
     assert not state_unknown_to_writer(of_release_3, replace(present, metadata_version=5))
     assert state_unknown_to_writer(present, replace(present, metadata_version=LATEST_METADATA_VERSION + 1))

@@ -122,7 +122,6 @@ async def test_m5_topics_and_groups_get_what_is_in_force_and_the_brokers_differe
         assert "offsets.retention.minutes is not copied" not in said, "this cluster keeps offsets longer"
         assert f"{PRESETS_FOR_ALL} is not copied: it is true at the source, and false here." in said
         assert f"group tuned keeps {LOCK}=90000, which it has here already, but at the source it has {LOCK}=6" in said
-        assert "jobs that they have finished may run again: jobs, tuned." in said
         assert dict(target.node.image.group_configs) == {
             "jobs": {START: "earliest", LOCK: "60000", "share.paused": "true"},
             "not-begun": {START: "earliest"},

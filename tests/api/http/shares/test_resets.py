@@ -95,7 +95,8 @@ async def test_q1_a_seek_forwards_skips_a_stuck_job_and_keeps_all_other_states(n
     jobs = await Jobs.create(nodes, "delayed", "done", "delayed", "done", "dead", "dead")
     seek = "group", "seek", jobs.queue.name
     code, output = await run_command(nodes, capfd, *seek, "--by", 1, "--dry-run")
-    assert (code, "0 finished jobs again, skips up to 1 unfinished job, and clears 0" in output) == (0, True)
+    assert (code, "This skips up to 1 unfinished job." in output) == (0, True)
+    assert ("This runs" in output, "This clears" in output) == (False, False)
     for shift in (0, 1):
         assert (await run_command(nodes, capfd, *seek, "--by", shift))[0] == 0
     await jobs.queue.described(lag=1, delayed_count=1, dead_count=2)
@@ -108,7 +109,7 @@ async def test_a_seek_to_the_start_replays_even_from_the_present_offset_and_says
     jobs = await Jobs.create(nodes, "delayed", "done", "done", "dead")
     code, output = await run_command(nodes, capfd, "group", "seek", jobs.queue.name, "--to", "start")
     assert code == 0
-    assert "runs up to 3 finished jobs again, skips up to 0 unfinished jobs, and clears 1 dead letter." in output
+    assert "This runs up to 3 finished jobs again. This clears 1 dead letter," in output
     await jobs.queue.described(lag=4, delayed_count=0, dead_count=0)
 
 

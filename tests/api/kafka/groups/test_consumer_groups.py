@@ -87,7 +87,7 @@ async def test_both_listeners_show_the_group(api):
     assert await fields("/g/consumers", "consumer_id", "session_timeout_ms", "protocol") == [
         ("m/1", 45_000, "CONSUMER")
     ]
-    assert await fields("/g/lags", "consumer_id", "lag") == [("m/1", 2), ("m/1", None)]
+    assert await fields("/g/lags", "consumer_id", "lag") == [("m/1", 2), ("m/1", 0)], "partition 1 is empty"
     assert (await api("DELETE", f"{GROUPS}/g")).status == 409
     assert (
         "stop its members"
