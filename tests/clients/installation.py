@@ -210,6 +210,11 @@ def _old_python() -> list[str]:
     return [sys.executable, str(folder / "old_application.py")]
 
 
+def spark_packages() -> Path:
+    """Return a folder with PySpark, which is too large for the environment of all tests."""
+    return _installed("spark", ["requirements.txt"], _pip_install, needs=("java",))
+
+
 def _pip_install(folder: Path) -> None:
     pip = ["uv", "pip"] if shutil.which("uv") else [sys.executable, "-m", "pip"]  # an environment of uv has no pip
     _run([*pip, "install", "--quiet", "--target", ".", "--requirement", "requirements.txt"], folder)

@@ -24,6 +24,8 @@ class ExportedFields:
             return array
         if self.is_json_text and wanted.kind == "any" and arrow == pa.string():
             return pa.ExtensionArray.from_storage(pa.json_(), array)
+        if wanted.kind == "bytes" and arrow == pa.string():  # the field was a string, so this is no base64
+            return array.cast(pa.binary())
         if not pa.types.is_nested(arrow):
             return array
         if pa.types.is_struct(arrow):

@@ -5,7 +5,7 @@ its first file by name, and convert the other files to them. So the folder has a
 sorts first. When the columns change, a file with a lower number replaces it.
 
 Invariant (X3): before a file gets its name, the columns file has all its columns, with types that hold its values
-unchanged. Where no other type does, that is text.
+unchanged. Where no other type does, that is text, or bytes for a field that has been both text and bytes.
 """
 
 import asyncio
@@ -83,7 +83,7 @@ class FolderColumns:
                 for field in row
             ]
         )
-        self.written = common_type(self.written, row, "", lambda *_: pa.string())
+        self.written = common_type(self.written, row, "", _shown_for_conflict)
         self._has_new_files = True
 
     def stage(self, row: pa.DataType) -> bytes:
@@ -96,7 +96,7 @@ class FolderColumns:
         # The user may have moved it away with the other files.
         if shown != _unpack(stored.shown) or (self._has_new_files and not self._folder.has_file(former)):
             content = io.BytesIO()
-            pq.write_table(file_schema(shown).empty_table(), content)
+            pq.ParquetWriter(content, file_schema(shown)).close()
             self._folder.stage(_name(stored.number - 1), content.getbuffer(), replaces=former if stored.shown else None)
             stored.number -= 1
             stored.shown = _pack(shown)
@@ -125,6 +125,11 @@ class FolderColumns:
             return pq.read_metadata(pa.BufferReader(_MAGIC + await store.read(key, max(0, length_at - length))))
         except (MissingFileError, pa.ArrowInvalid, OSError):
             return None
+
+
+def _shown_for_conflict(first: pa.DataType, second: pa.DataType, _: str) -> pa.DataType:
+    """Readers convert other types to text, but not all bytes are text."""
+    return pa.binary() if {first, second} == {pa.string(), pa.binary()} else pa.string()
 
 
 def _has_large_integers(statistics: pq.Statistics | None) -> bool:

@@ -1,9 +1,9 @@
 """The command line in this process, against a node in another process, so that stdout has nothing but the file."""
 
+import importlib
 import io
 import itertools
 import json
-import shutil
 import sys
 
 import pyarrow as pa
@@ -13,6 +13,7 @@ import pytest
 from cli.main import run
 from kraft_log.testing import cluster
 from tests.cli.conftest import Ended
+from tests.clients.installation import MissingError, spark_packages
 from tests.schemas.examples import text_of
 
 LABELS = ("topic_name", "partitions_count", "key_schema_id", "key_schema", "value_schema")
@@ -89,12 +90,24 @@ def node():
 
 @pytest.fixture(scope="module")
 def spark():
-    sql = pytest.importorskip("pyspark.sql")
-    if shutil.which("java") is None:
-        pytest.skip("Spark needs Java")
-    builder = sql.SparkSession.builder.master("local[1]").config("spark.ui.enabled", "false")
-    with builder.config("spark.driver.host", "127.0.0.1").config("spark.driver.bindAddress", "127.0.0.1").getOrCreate():
-        yield
+    """A session of Spark. Afterwards its JVM has ended, and other tests do not find `pyspark`."""
+    try:
+        packages = spark_packages()
+    except MissingError as error:
+        pytest.skip(str(error))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(packages)
+        patch.setenv("SPARK_HOME", str(packages / "pyspark"))
+        patch.setenv("SPARK_LOCAL_IP", "127.0.0.1")
+        builder = importlib.import_module("pyspark.sql").SparkSession.builder
+        with builder.master("local[1]").config("spark.ui.enabled", "false").getOrCreate() as session:
+            gateway = session.sparkContext._gateway
+            yield session
+    gateway.shutdown()
+    gateway.proc.stdin.close()  # the JVM ends with its input
+    gateway.proc.wait(60)
+    for name in [name for name in sys.modules if name.partition(".")[0] == "pyspark"]:
+        del sys.modules[name]
 
 
 @pytest.fixture

@@ -125,10 +125,8 @@ def test_x4_types_of_duckdb(site):
     check_types(site, DUCKDB.items(), lambda columns, path: duckdb_file(select(columns), path))
 
 
-@pytest.mark.usefixtures("spark")
-def test_x4_types_of_spark(site):
-    session = pytest.importorskip("pyspark.sql").SparkSession.active()
-    check_types(site, SPARK.items(), lambda columns, path: session.sql(select(columns)).write.parquet(str(path)))
+def test_x4_types_of_spark(site, spark):
+    check_types(site, SPARK.items(), lambda columns, path: spark.sql(select(columns)).write.parquet(str(path)))
 
 
 def test_x4_types_of_pandas(site, pd):
@@ -309,6 +307,11 @@ def test_index_of_pandas_that_would_be_lost_is_refused(site, pd):
         "the name item is" in site.load(topic, frame.set_index(pd.Index([2, 9], name="item")).to_parquet(), code=1).err
     )
     assert site.records(topic) == []
+
+
+def test_frame_with_nan_as_the_name_of_a_column_is_imported(site, pd):
+    site.load(topic := site.topic(), pd.get_dummies(pd.Series(["a"]), dummy_na=True).to_parquet())
+    assert stored(site, topic) == [{"a": True, "nan": False}]
 
 
 def test_whole_float_gives_the_key_of_an_integer(site):

@@ -15,7 +15,8 @@ import pytest
 
 from archive.frames import encode_frame
 from tests.cli.parquet.harness.histories import History
-from tests.cli.parquet.harness.readers import plain_rows, recipe_rows
+from tests.cli.parquet.harness.random_schemas import MAKERS, object_of
+from tests.cli.parquet.harness.readers import plain_rows, plain_shape, recipe_rows
 from tests.cli.parquet.harness.stored_records import framed, write
 from tests.schemas.examples import closed, record
 
@@ -122,10 +123,36 @@ def test_x3_readers_give_the_written_values_of_a_random_history_or_their_plain_c
 
 
 @pytest.mark.usefixtures("spark")
-@pytest.mark.parametrize("number", range(8))
+@pytest.mark.parametrize("number", [pytest.param(1, marks=pytest.mark.regression), 0, *range(2, 8)])
 def test_x3_spark_gives_the_written_values_of_a_random_history_or_its_plain_call_fails(site, number):
     lake, has_one_schema = export_history(site, number)
     lake.check_readers(["pyspark"], has_one_schema=has_one_schema)
+
+
+@pytest.mark.parametrize("reader", [*READERS, "pyspark"])
+@pytest.mark.parametrize("kind", MAKERS)
+@pytest.mark.parametrize("number", [0, 2])  # without dates after the year 9999, which pandas' plain call refuses
+def test_x3_plain_call_reads_a_folder_with_any_types_that_began_with_a_tombstone(site, request, reader, kind, number):
+    if reader == "pyspark":
+        request.getfixturevalue("spark")
+    schema, fields = MAKERS[kind](random.Random(f"0 {kind} {number}")).root()
+    lake = Lake(site)
+    site.register(f"{lake.topic}-value", schema, kind)
+    lake.write(0, None, None)
+    lake.export()
+    site.write_json(lake.topic, [object_of(fields)() for _ in range(5)], "-p", "1")
+    lake.export()
+    assert plain_shape(reader) == (6, site.table(lake.topic).schema.names)
+
+
+@pytest.mark.ci
+def test_x3_a_folder_may_have_json_inside_a_list(site):
+    lake = Lake(site)
+    schema = record(("a", {"type": "array", "items": ["long", "string"]}))
+    lake.register(schema)
+    lake.write(0, schema, {"a": [7, "b"]})
+    lake.export()
+    assert pq.read_table("lake/orders")["a"].to_pylist() == [["7", '"b"']]
 
 
 @pytest.mark.ci
@@ -196,6 +223,17 @@ def test_x3_types_that_have_nothing_in_common_are_read_as_text(site, old, new, e
         lake.write(0, record(("a", kind)), {"a": value}, {"a": text})
         lake.export()
     lake.check_readers(READERS)
+
+
+def test_x3_a_string_that_becomes_bytes_is_read_and_copied_as_bytes(site):
+    lake = Lake(site)
+    for kind, value, content in (("string", "abcd", b"abcd"), ("bytes", b"\xff", b"\xff")):
+        lake.register(record(("a", kind)))
+        lake.write(0, record(("a", kind)), {"a": value}, {"a": content})
+        lake.export()
+    lake.check_readers(READERS)
+    site.load(copy := site.topic(2), b"", lake.path, "--schema", f"{lake.topic}-value")
+    assert site.table(copy)["a"].to_pylist() == [b"abcd", b"\xff"]
 
 
 def test_x3_an_integer_of_json_schema_becomes_a_number(site):

@@ -86,7 +86,7 @@ class InputFile:
                 yield file
         except UnfitValueError as error:
             raise self.failure(str(error)) from None
-        except (pa.ArrowException, OSError, ValueError, OverflowError) as error:
+        except (pa.ArrowException, OSError, ValueError, OverflowError, RecursionError) as error:
             reason = " ".join(str(error).split())[:300]
             raise Failure(printable(f"{self.name or 'the input'} can't be read as a Parquet file: {reason}")) from None
 

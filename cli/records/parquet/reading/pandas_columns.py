@@ -1,5 +1,6 @@
 """What pandas means by a file's metadata: the index of its frame, and the numbers of its periods."""
 
+import json
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -50,7 +51,8 @@ class FrameIndex:
 
     def __init__(self, schema: pa.Schema, rows_count: int) -> None:
         """Raise ValueError for malformed metadata, and UnfitValueError for an index whose values the file lacks."""
-        frame = msgspec.json.decode((schema.metadata or {}).get(b"pandas", b"{}"), type=_Metadata)
+        # msgspec refuses NaN, which pandas writes as the name of a column, or among a frame's attributes.
+        frame = msgspec.convert(json.loads((schema.metadata or {}).get(b"pandas", b"{}")), _Metadata)
         self.ranges: dict[str, range] = {}
         """The levels of evenly spaced numbers, which only the metadata has."""
         self.left_out: dict[str, str | None] = {}

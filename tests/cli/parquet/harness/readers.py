@@ -18,10 +18,23 @@ ROWS = {
     "polars": lambda table: table.to_dicts(),
     "pyspark": lambda table: [row.asDict(recursive=True) for row in table.collect()],
 }
+COUNTS = {
+    "duckdb": lambda table: len(table.to_arrow_table()),
+    "pandas": len,
+    "polars": len,
+    "pyspark": lambda table: len(table.selectExpr("CAST(struct(*) AS STRING)").collect()),
+}
+"""They read every cell, but make no Python objects, which can't hold all times."""
 
 
 def plain_rows(reader):
     return ROWS[reader](PLAIN_CALLS[reader](importlib.import_module(reader)))
+
+
+def plain_shape(reader):
+    """Return the number of rows, and the names of the columns."""
+    table = PLAIN_CALLS[reader](importlib.import_module(reader))
+    return COUNTS[reader](table), list(table.columns)
 
 
 def recipe_rows(reader):
