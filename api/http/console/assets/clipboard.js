@@ -29,7 +29,14 @@ function copySelected(text) {
   place.remove();
 }
 
-/** A button that copies what `text()` returns. */
+/** A button that copies what `text()` returns, which may take a request. */
 export function copyButton(label, what, text) {
-  return element("button", { type: "button", onclick: async () => copyText(await text(), what) }, label);
+  async function onclick() {
+    try {
+      await copyText(await text(), what);
+    } catch (error) {
+      announce(`${what} not copied: ${error.message}`, "bad");
+    }
+  }
+  return element("button", { type: "button", onclick }, label);
 }

@@ -29,6 +29,11 @@ export function knowNodes(origins) {
 
 export const knownNodes = () => others;
 
+/** The same address at the node that responds now, if it is one of the page's own node. */
+export function atPresentNode(address) {
+  return address.startsWith(`${HOME}/`) ? (connection.get().node ?? HOME) + address.slice(HOME.length) : address;
+}
+
 /** `http://127.0.0.1:8082` as people call it. */
 export function nameOf(origin) {
   return origin.replace(/^https?:\/\//, "");

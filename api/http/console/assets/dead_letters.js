@@ -17,7 +17,7 @@ import {
   textCell,
   textSection,
 } from "./queue_jobs.js";
-import { call } from "./request.js";
+import { call, ifDenied } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
 
@@ -74,18 +74,16 @@ export function createDeadLetters(group, onChange) {
     const { signal } = (scanning = new AbortController());
     [listedCounts, outdated.hidden, tools.hidden] = [countsOf(), true, queue.dead_count === 0];
     all.hidden = tools.hidden || search.value !== ""; // beside a search, "all" could be taken for the matches
-    const shown = await listing(search.value ? { [field.value]: search.value } : {}, signal).catch(errorNotice);
+    const filters = search.value ? { [field.value]: search.value } : {};
+    const shown = await listing(filters, signal).catch((error) => errorNotice(error, scan));
     if (!signal.aborted) show(list, shown);
   }
 
   async function listing(filters, signal) {
     const topic = queue.settings[DEAD_LETTER_TOPIC];
     const remark = (...text) => element("p", { class: "muted" }, text);
-    const futureTopic = () =>
-      call("getKafkaGroupConfig", { group, config: DEAD_LETTER_TOPIC }).then(
-        (one) => one.future_preset,
-        () => null,
-      );
+    const setting = { group, config: DEAD_LETTER_TOPIC };
+    const futureTopic = () => call("getKafkaGroupConfig", setting).then((one) => one.future_preset, ifDenied(null));
     if (topic === "" && !(await futureTopic()))
       return notice(
         "warning",

@@ -212,9 +212,10 @@ export function openForm({
     show(question);
   }
 
-  /** An edit takes back the preview and the question, which were about other values. */
+  /** An edit takes back the preview, the question and the error, which were about other values. */
   function onEdit({ target }) {
     hasUnsavedText ||= target.matches("textarea");
+    show(problem);
     withdrawQuestion();
     if (watched.includes(target)) readInto(previewed, loadPreview, PREVIEW_AFTER_MS);
     update();
@@ -283,6 +284,7 @@ export function openForm({
     show(problem, notice("warning", "Press Escape again to discard what you have typed."));
   }
 
+  for (const own of buttons) own.addEventListener("click", () => show(problem));
   dialog.addEventListener("click", ignoreSecondClick, { capture: true });
   dialog.addEventListener("cancel", (event) => isSending && event.preventDefault());
   document.addEventListener("keydown", onKey);

@@ -4,7 +4,7 @@ import { HOME } from "./addresses.js";
 import { element, emptyState, pageHead, show } from "./elements.js";
 import { attempt } from "./notices.js";
 import { paragraphs, prose } from "./prose.js";
-import { fetchAsUser } from "./request.js";
+import { readDocument } from "./request.js";
 import { plainType, resolve } from "./schema_text.js";
 import { debounce } from "./store.js";
 import { createTrial } from "./trial.js";
@@ -16,8 +16,7 @@ const DOCUMENT = "/openapi.json";
 export function open(root, route) {
   const ending = new AbortController();
   attempt(root, async () => {
-    const response = await fetchAsUser(DOCUMENT, { signal: ending.signal });
-    showOperations(root, route, await response.json(), ending.signal);
+    showOperations(root, route, await readDocument(DOCUMENT, ending.signal), ending.signal);
   });
   return () => ending.abort();
 }

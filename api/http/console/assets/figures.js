@@ -2,10 +2,9 @@
 
 import { badge, element, show, visible } from "./elements.js";
 import { bytes, count } from "./format.js";
-import { errorNotice, notice } from "./notices.js";
+import { errorNotice, notice, SLOW_MS, waitingNotice } from "./notices.js";
 import { repeat } from "./store.js";
 
-const SLOW_MS = 5000;
 const NAMED_MAX = 3;
 
 /** In the field `unanswered` of a response, this says that the states of nodes and partitions may be long out of date. */
@@ -75,8 +74,8 @@ export function keepLoaded(place, load, everyMs) {
   }
 
   function showDelay() {
-    if (!hasLoaded || place.classList.contains("has-failed")) return;
-    show(place, notice("warning", "These figures may be old: their refresh takes long."));
+    if (place.classList.contains("has-failed")) return;
+    show(place, hasLoaded ? notice("warning", "These figures may be old: their refresh takes long.") : waitingNotice());
     place.classList.add("has-failed");
   }
 
@@ -94,17 +93,30 @@ export function keepLoaded(place, load, everyMs) {
   }, everyMs);
 }
 
-/** The same for a part that a page can do without: `part` is hidden if the user may not see it, and pale while it cannot be loaded. */
-export function keepLoadedIfAllowed(part, load, everyMs) {
+/**
+ * The same for a part that a page can do without: `part` is hidden if the user may not see it. While it cannot be
+ * loaded, it is pale and says so. `name` is for a part that has no heading.
+ */
+export function keepLoadedIfAllowed(part, load, everyMs, { name = "" } = {}) {
+  let hasLoaded = false;
+
+  function showStale(isStale) {
+    part.classList.toggle("is-stale", isStale);
+    const unloaded = name ? `${name} not loaded yet` : "Not loaded yet";
+    if (isStale) part.dataset.problem = hasLoaded ? "May be old" : unloaded;
+    else delete part.dataset.problem;
+  }
+
   const loading = repeat(async (signal) => {
-    const timer = setTimeout(() => part.classList.add("is-stale"), SLOW_MS);
+    const timer = setTimeout(() => showStale(true), SLOW_MS);
     const error = await load(signal).then(
       () => null,
       (failure) => failure,
     );
     clearTimeout(timer);
     if (signal.aborted) return;
-    part.classList.toggle("is-stale", error !== null);
+    hasLoaded ||= error === null;
+    showStale(error !== null);
     part.title = visible(error?.message ?? "");
     part.hidden = error?.status === 403;
     if (part.hidden) loading.end(); // nodes log each refusal

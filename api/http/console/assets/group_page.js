@@ -31,8 +31,10 @@ export function typeText(group) {
   return group.type.toLowerCase() + (group.is_mixed_consumer_group ? " (mixed)" : "");
 }
 
-export function stateBadge(state) {
-  return badge(state.toLowerCase().replaceAll("_", " "), STATES[state] ?? "warning");
+/** `mayBeStuck`: the group's lag is not known, so no state is shown as a good one. */
+export function stateBadge(state, { mayBeStuck = false } = {}) {
+  const kind = STATES[state] ?? "warning";
+  return badge(state.toLowerCase().replaceAll("_", " "), mayBeStuck && kind === "good" ? "" : kind);
 }
 
 /** The buttons that reset a group's offsets and delete it. `topics()` returns the topic of each of its partitions. */

@@ -37,7 +37,8 @@ function openList(root, route) {
   const stateCell = (group) =>
     summaryCell(
       group,
-      (one) => overdueBadge(one?.stuck_count > 0, one?.unattended_count > 0) || stateBadge(group.state),
+      (one) => overdueBadge(one.stuck_count > 0, one.unattended_count > 0) || stateBadge(group.state),
+      () => stateBadge(group.state, { mayBeStuck: true }),
     );
   const table = createTable({
     label: "Consumer groups",
@@ -62,14 +63,14 @@ function openList(root, route) {
       },
       {
         title: "Lag",
-        cell: (group) => summaryCell(group, (one) => lagText(one?.total_lag ?? null, one?.is_lower_bound)),
+        cell: (group) => summaryCell(group, (one) => lagText(one.total_lag, one.is_lower_bound)),
         isNumber: true,
         width: "90px",
         hint: "Consumer lag: records that the group has not read yet",
       },
       {
         title: "Oldest",
-        cell: (group) => summaryCell(group, (one) => waitText(one?.oldest_age_ms)),
+        cell: (group) => summaryCell(group, (one) => waitText(one.oldest_age_ms)),
         isNumber: true,
         width: "85px",
         hint: "The age of the oldest unread record",
@@ -83,9 +84,10 @@ function openList(root, route) {
       },
     ],
   });
-  let groups = [];
+  let groups = null;
 
   function showRows() {
+    if (groups === null) return;
     const wanted = search.value.trim().toLowerCase();
     const rows = groups.filter((group) => group.consumer_group_id.toLowerCase().includes(wanted));
     route.keep({ search: search.value });
@@ -106,13 +108,13 @@ function openList(root, route) {
   };
 }
 
-/** Returns `cell(group, draw)`, where `draw` gets the group's lag summary, or null if the request has failed. */
+/** Returns `cell(group, draw, drawError?)`, where `draw` gets the group's lag summary. */
 function createSummaryCells(signal) {
-  const readSummary = (group) => call("getKafkaConsumerGroupLagSummary", { group }, { signal }).catch(() => null);
+  const readSummary = (group) => call("getKafkaConsumerGroupLagSummary", { group }, { signal });
   const cell = createLazyCells({
-    read: (groups) => Promise.all(groups.map(readSummary)),
+    read: (groups) => groups.map(readSummary),
     together: LAGS_AT_ONCE,
     freshMs: LAG_FRESH_MS,
   });
-  return (group, draw) => cell(group.consumer_group_id, draw);
+  return (group, ...draws) => cell(group.consumer_group_id, ...draws);
 }

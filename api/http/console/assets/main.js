@@ -7,7 +7,7 @@
 // Links are plain `<a>` with an address of `addresses.js`; `route.go` does the same as a click on one.
 
 import { HOME, pageAddress } from "./addresses.js";
-import { connection, findNode, nameOf, staleness, watchNodes } from "./connection.js";
+import { atPresentNode, connection, findNode, nameOf, staleness, watchNodes } from "./connection.js";
 import { closeDialogs } from "./dialog.js";
 import { element, emptyState, isPlainClick, show, visible } from "./elements.js";
 import { health, showHealthIn, watchHealth } from "./health.js";
@@ -88,7 +88,7 @@ async function openPage() {
     if (signal.aborted) return;
     if (node !== HOME && node !== null) {
       forgetLogin();
-      return location.assign(addressAt(node)); // it has the files that are missing
+      return location.assign(atPresentNode(location.href)); // it has the files that are missing
     }
     show(
       root,
@@ -217,15 +217,27 @@ function watchAsUser() {
 
 // -- nodes ----------------------------------------------------------------------------------------------------------
 
-/** This page at another node. */
-const addressAt = (node) => node + location.href.slice(HOME.length);
+/**
+ * A link that the browser follows itself leads to the node that responds: the manual, or a page in a new tab. It has
+ * that address only for the moment, because the history of this tab takes only addresses of the page's own node.
+ */
+function followNode(event) {
+  const link = event.target.closest("a[href]");
+  if (!link || event.defaultPrevented || atPresentNode(link.href) === link.href) return;
+  const { href } = link;
+  link.href = atPresentNode(href);
+  setTimeout(() => (link.href = href));
+  if (event.type === "click" && isPlainClick(event) && !link.target) forgetLogin();
+}
+
+for (const name of ["click", "auxclick", "contextmenu"]) addEventListener(name, followNode);
 
 connection.subscribe(({ home, node }) => {
   const line = document.getElementById("connection");
   if (node === home) return show(line);
   if (node === null)
     return show(line, notice("bad", "No node of the cluster responds. The page resumes as soon as a node does."));
-  const there = element("a", { href: addressAt(node), onclick: forgetLogin }, nameOf(node));
+  const there = element("a", { href: atPresentNode(location.href), onclick: forgetLogin }, nameOf(node));
   show(line, notice("warning", element("span", {}, `${nameOf(home)} does not respond. Switched to `, there, ".")));
 });
 

@@ -1,18 +1,36 @@
 // What the page says about itself: errors in the place of what they prevent, and short notices in a corner.
 
 import { element, show } from "./elements.js";
+import { isPassing } from "./request.js";
 
 const SHOWN_MS = 5000;
 
-/** An error, in the API's own words; `again` adds a button. */
+/** A read is repeated so long after a passing error. */
+export const RESUME_MS = 3000;
+
+/** A page says so when a request takes longer than this. */
+export const SLOW_MS = 5000;
+
+/**
+ * An error, in the API's own words. `again` repeats the read that has failed, and replaces the notice. A button calls
+ * it, and after a passing error the notice does so by itself, if it is still shown.
+ */
 export function errorNotice(error, again) {
-  return element(
-    "div",
-    { class: "notice bad", role: "alert" },
-    element("span", {}, error.message),
-    again && element("button", { type: "button", onclick: again }, "Retry"),
-  );
+  const button = again && element("button", { type: "button", onclick: retry }, "Retry");
+  const made = element("div", { class: "notice bad", role: "alert" }, element("span", {}, error.message), button);
+
+  function retry() {
+    if (button.disabled) return;
+    button.disabled = true; // one read at a time
+    again();
+  }
+
+  if (again && isPassing(error)) setTimeout(() => made.isConnected && retry(), error.retryAfterMs ?? RESUME_MS);
+  return made;
 }
+
+/** What stands in the place of something whose first request takes long. */
+export const waitingNotice = () => notice("warning", "Waiting for the cluster…");
 
 /** A line that says more than an error; `kind`: "good", "warning", "bad" or none. */
 export function notice(kind, ...content) {
@@ -32,8 +50,10 @@ export function announce(text, kind = "good") {
   if (kind !== "bad") setTimeout(close, SHOWN_MS);
 }
 
-/** Loads into `root`: shows the error, with a button that tries again, if `load` fails. */
+/** Loads into `root`, which says so if that takes long. If `load` fails, `root` shows the error, and retries. */
 export async function attempt(root, load) {
+  const waiting = waitingNotice();
+  const timer = setTimeout(() => root.querySelector("[role=alert]") || root.prepend(waiting), SLOW_MS);
   try {
     await load();
   } catch (error) {
@@ -42,5 +62,8 @@ export async function attempt(root, load) {
         root,
         errorNotice(error, () => attempt(root, load)),
       );
+  } finally {
+    clearTimeout(timer);
+    waiting.remove();
   }
 }

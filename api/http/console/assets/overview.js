@@ -259,20 +259,20 @@ function createLaggingGroups() {
 }
 
 /**
- * A queue whose jobs have all died is not behind, so queues have their own list. It is hidden if there are none.
- * Queues with dead letters come first, then the longest.
+ * A queue whose jobs have all died is not behind, so queues have their own list. It is hidden if none is known,
+ * unless it can't be loaded. Queues with dead letters come first, then the longest.
  */
 function createQueues(largestLags) {
   const table = createQueueTable();
   const list = pane(["Queues", element("a", { href: pageAddress("queues") }, "All queues")], table.root);
-  const root = element("div", { hidden: true }, list);
+  const root = element("div", { class: "is-unused" }, list);
   list.classList.add("is-low");
 
   async function load(signal) {
     const { data } = await call("listKraftShareGroups", {}, { signal });
     const lags = await largestLags();
     const lagOf = (one) => lags.get(one.share_group_id) ?? 0;
-    root.hidden = data.length === 0;
+    root.classList.toggle("is-unused", data.length === 0);
     table.setRows(data.sort((one, other) => other.dead_count - one.dead_count || lagOf(other) - lagOf(one)));
   }
 

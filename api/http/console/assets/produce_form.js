@@ -7,7 +7,8 @@ import { count } from "./format.js";
 import { lineOf, parseHeaders } from "./header_lines.js";
 import { beginsAsDocument, indented, isJson } from "./json_text.js";
 import { octetsOf, possibleSchemaOf, schemaOf, textOf, toBase64, withoutSchema } from "./octets.js";
-import { call } from "./request.js";
+import { call, ifDenied } from "./request.js";
+import { placeholderOf, shapeOf } from "./schema_shapes.js";
 
 const SCHEMA_BYTES = 5;
 const KINDS = [
@@ -51,13 +52,17 @@ export function produce(topic, partitions, like = null, stored = like) {
 
 /** Returns `{fields, body(rest)}` for a key, a value and headers. `onKey(isEdited)` runs when the user types a key. */
 export async function loadRecordFields(read, topic, { like = null, stored = like, valueRows = 10, onKey = () => {} }) {
-  const subjects = await read("listSubjects", { subjectPrefix: `${topic}-` }).catch(() => []);
-  const contentOf = (title, place, rows) => {
+  const subjects = await read("listSubjects", { subjectPrefix: `${topic}-` }).catch(ifDenied([]));
+
+  async function contentOf(title, place, rows) {
     const subject = subjects.find((one) => one === `${topic}-${place}`);
-    return createContent(title, { part: like?.[place], stored: stored?.[place], subject }, rows);
-  };
-  const key = contentOf("Key", "key", 1);
-  const value = contentOf("Value", "value", valueRows);
+    const part = like?.[place];
+    const isLatest = subject !== undefined && !part?.isDecoded; // a decoded part keeps its own schema
+    const latest = isLatest && (await read("getSubjectVersion", { subject, version: "latest" }).catch(ifDenied(null)));
+    return createContent(title, { part, stored: stored?.[place], subject, shape: latest && shapeOf(latest) }, rows);
+  }
+
+  const [key, value] = await Promise.all([contentOf("Key", "key", 1), contentOf("Value", "value", valueRows)]);
   const originals = (stored?.headers ?? []).map(({ name, value }) => ({ name, value }));
   const lines = element("textarea", {
     rows: 2,
@@ -119,6 +124,11 @@ function createContent(title, source, rows) {
   const isEdited = () => source.stored === undefined || isTextEdited() || chosen.value !== kind;
   let setAside = "";
   let isKindImplied = false;
+  showPlaceholder();
+
+  function showPlaceholder() {
+    content.placeholder = chosen.value === "schema" && source.shape ? placeholderOf(source.shape) : "";
+  }
 
   /** The text that None hides comes back with the next type. */
   function onKind() {
@@ -126,25 +136,27 @@ function createContent(title, source, rows) {
     if (chosen.value === "none") setAside = content.value;
     content.value = chosen.value === "none" ? "" : content.value || setAside;
     if (chosen.value !== "none") setAside = "";
+    showPlaceholder();
   }
 
-  /** Typing turns None into Text, and erasing that text turns it back. */
+  /** Typing turns None into Text, or into JSON if there is a schema. Erasing the text turns it back. */
   function onType() {
     isKindImplied ||= chosen.value === "none";
-    if (isKindImplied) chosen.value = content.value === "" ? "none" : "text";
+    const typedKind = schema ? "schema" : "text";
+    if (isKindImplied) chosen.value = content.value === "" ? "none" : typedKind;
   }
 
   function read() {
     if (!isEdited()) return JSON.stringify(source.stored);
     if (chosen.value === "none") return "null";
     if (chosen.value === "base64") return JSON.stringify({ type: "BINARY", data: content.value.trim() });
-    if (chosen.value !== "text") checkJson(title, content.value);
+    if (chosen.value === "json") checkJson(title, content.value, "Correct it, or choose Text.");
     if (chosen.value === "schema") {
       if (isLaterMessage(source))
         throw new Error(
           `${title} is not the first message of its Protobuf schema, which is the only one that nodes write. Leave it as it is, or use a client.`,
         );
-      return `{"data":${content.value},${JSON.stringify(schema).slice(1)}`;
+      return `{"data":${jsonForSchema(title, content.value, source.shape)},${JSON.stringify(schema).slice(1)}`;
     }
     const typed = text.includes("\r\n") ? content.value.replaceAll("\n", "\r\n") : content.value;
     if (!prefix) return JSON.stringify({ type: "STRING", data: typed });
@@ -184,11 +196,20 @@ function isLaterMessage({ part, stored }) {
   );
 }
 
+/** Returns typed text as the JSON that the node encodes. If the schema takes only a string, quotes are optional. */
+function jsonForSchema(title, text, shape) {
+  if (text === "") throw new Error(`${title} is empty. Fill it in, or choose None.`);
+  const isQuoted = isJson(text) && text.trimStart().startsWith('"');
+  if (shape?.isString && !isQuoted) return JSON.stringify(text);
+  checkJson(title, text, "The schema needs JSON, in which a string has quotes.");
+  return text;
+}
+
 /** JSON is stored as it is written, so it is sent as text; the browser only checks it. */
-function checkJson(title, text) {
+function checkJson(title, text, advice) {
   try {
     JSON.parse(text);
   } catch (error) {
-    throw new Error(`${title} is not JSON: ${error.message}. Correct it, or choose Text.`);
+    throw new Error(`${title} is not JSON: ${error.message}. ${advice}`);
   }
 }

@@ -105,23 +105,16 @@ function createRecordCells() {
 
   async function read(position) {
     const [topic, partition, offset] = JSON.parse(position);
-    if (denials.has(topic)) return { error: denials.get(topic) };
+    if (denials.has(topic)) throw denials.get(topic);
     return readBeginning(topic, partition, offset).catch((error) => {
       if (error.status === 403) denials.set(topic, error);
-      return { error };
+      throw error;
     });
   }
 
-  const draw =
-    (name) =>
-    ({ error, ...record }) =>
-      error
-        ? element("span", { class: "muted", title: error.message }, error.status === 403 ? "hidden" : "not read")
-        : name === "value"
-          ? payloadCell(record.value)
-          : textCell(contentText(record.key));
+  const draw = (name) => (record) => (name === "value" ? payloadCell(record.value) : textCell(contentText(record.key)));
   const cell = createLazyCells({
-    read: (positions) => Promise.all(positions.map(read)),
+    read: (positions) => positions.map(read),
     together: RECORDS_AT_ONCE,
     freshMs: RECORD_FRESH_MS,
   });

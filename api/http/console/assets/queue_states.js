@@ -45,13 +45,12 @@ export function queueBadge(queue) {
 
 /** A table for the entries of `listKraftShareGroups`. A queue's counts take a request, so only the rows in view get them. */
 export function createQueueTable(options) {
-  const read = (group) => call("getKraftShareGroup", { group }).catch(() => null);
   const cell = createLazyCells({
-    read: (groups) => Promise.all(groups.map(read)),
+    read: (groups) => groups.map((group) => call("getKraftShareGroup", { group })),
     together: QUEUES_AT_ONCE,
     freshMs: FRESH_MS,
   });
-  const of = (draw) => (one) => cell(one.share_group_id, (queue) => (queue ? draw(queue) : "–"));
+  const of = (draw) => (one) => cell(one.share_group_id, draw);
   const figure = (title, draw, hint) => ({ title, cell: of(draw), isNumber: true, isWide: true, width: "115px", hint });
   return createTable({
     label: "Queues",

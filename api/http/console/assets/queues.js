@@ -31,9 +31,10 @@ function openList(root, route) {
     element("code", {}, "kraft work"),
     " or the Python client.",
   ]);
-  let queues = [];
+  let queues = null;
 
   function showRows() {
+    if (queues === null) return;
     const wanted = search.value.trim().toLowerCase();
     const rows = queues.filter((one) => one.share_group_id.toLowerCase().includes(wanted));
     route.keep({ search: search.value });

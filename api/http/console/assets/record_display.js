@@ -35,8 +35,11 @@ function rememberedParts({ key, value, columns }) {
   return { key_as: key === "auto" ? [] : [key], value_as: value === "auto" ? [] : [value], column: columns };
 }
 
+/** The `sort` that applies: that of a column which is still shown, or null. */
+export const sortOf = ({ columns, sort }) => (columns.includes(sort?.title) ? sort : null);
+
 export function addressOfDisplay(display) {
-  const sort = display.columns.includes(display.sort?.title) ? display.sort : null;
+  const sort = sortOf(display);
   return {
     ...rememberedParts(display),
     sort: sort?.title,
@@ -113,7 +116,7 @@ async function askForColumns(before, found) {
   const none = element(
     "p",
     { class: "muted" },
-    "The values in the list have no fields: they are not JSON, and not written with a schema.",
+    "No field was found. A column needs JSON or a schema, and a field that ends within the first 4 KiB of the value.",
   );
   const fields = labels.length ? [search, element("div", { class: "checks" }, labels)] : none;
   return (await openForm({ title: "Fields as columns", fields, action: "Show", submit: () => null }))

@@ -20,7 +20,7 @@ const WIDEST = 38; // characters of a key or a field: a UUID fits
 
 /**
  * Shows records as `display` says, with the matches of `query`; `onOpen`, `onMove` and `onSort` are those of `createTable`.
- * Returns `{root, records(), fields(), clear(), append(found), prepend(found, countMax), redraw()}`.
+ * Returns `{root, records(), fields(), clear(), append(found), prepend(found, countMax), choose(place), redraw()}`.
  */
 export function createRecordList({ topic, partitions, query, display, signal }, { onOpen, onMove, onSort }) {
   const root = element("div", { class: "records" });
@@ -31,6 +31,7 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
   });
   let records = null;
   let table = null;
+  let chosen = null; // {partition_id, offset}
   let widths = {};
   let fieldsByRecord = new WeakMap();
 
@@ -72,14 +73,21 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
       onSort,
       empty: query.live ? `Waiting for ${query.text === "" ? "records" : "a match"}` : "No records here",
     });
+    choose(chosen);
     fieldsByRecord = new WeakMap();
     show(root, table.root);
     fit(records ?? [], true);
     table.setRows(records);
   }
 
+  /** Highlights the row of a record, as soon as the list has it. Null: none, after the next `clear`. */
+  function choose(place) {
+    chosen = place;
+    if (chosen) table?.chooseRow(chosen);
+  }
+
   function partCell(record, place) {
-    const draw = (one) => (one === null ? element("span", { class: "muted" }, "not read") : preview(one[place], place));
+    const draw = (one) => preview(one[place], place);
     return needsStored(record[place], display[place]) ? storedCell(record, draw) : draw(record);
   }
 
@@ -196,7 +204,7 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
     return [...new Set(found.map(([path]) => path))].slice(0, FIELDS_MAX);
   }
 
-  return { root, records: () => records ?? [], fields, clear, append, prepend, redraw };
+  return { root, records: () => records ?? [], fields, clear, append, prepend, choose, redraw };
 }
 
 /** A string without its quotes, and a time in the user's zone. */

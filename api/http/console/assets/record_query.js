@@ -1,6 +1,6 @@
 // What the messages page reads: where from, and which records. The address has it, so that it can be shared.
 
-import { element, select, show } from "./elements.js";
+import { element, select, show, update } from "./elements.js";
 import { exactDuration, time, timeOfInput, timeZone } from "./format.js";
 
 const PLACES = [
@@ -12,6 +12,7 @@ const PLACES = [
   ["offset", "From an offset"],
   ["time", "A range of time"],
 ];
+const ROWS_MAX = 100_000;
 const NUMBERED = ["offset", "time", "last"];
 const FILTERS = [
   ["contains", "Text"],
@@ -30,6 +31,7 @@ const HINTS = {
  * `partition`: a number, or null for all. `from`: newest, oldest, offset, time or last; `at` is its offset, time or minutes.
  * `until`: with a time, the first time that is left out, or null.
  * `filter` and `text`: what to search, as the API's parameters have it; no text searches nothing. `live`: follow what is written.
+ * `rowsCount`: how many records to list, after More; null for one page.
  */
 export function readQuery(address) {
   const filter = FILTERS.map(([name]) => name).find((name) => address.has(name)) ?? "contains";
@@ -45,6 +47,7 @@ export function readQuery(address) {
     text: address.get(filter) ?? "",
     hasCase: address.get("case") === "1",
     live,
+    rowsCount: isNumber("rows") ? Math.min(ROWS_MAX, Number(address.get("rows"))) || null : null,
   };
 }
 
@@ -62,7 +65,7 @@ export function viewOf(topic, { partition, from, at, until, filter, text, hasCas
   };
 }
 
-/** The parameters of the address for a query. Another query does not have the open record. */
+/** The parameters of the address for a query. Another query does not have the open record, or the rows of More. */
 export function addressOfQuery({ partition, from, at, until, filter, text, hasCase, live }) {
   const none = {
     contains: null,
@@ -73,6 +76,7 @@ export function addressOfQuery({ partition, from, at, until, filter, text, hasCa
     time: null,
     last: null,
     record: null,
+    rows: null,
   };
   const place = NUMBERED.includes(from) ? { [from]: at } : {};
   return {
@@ -87,7 +91,11 @@ export function addressOfQuery({ partition, from, at, until, filter, text, hasCa
   };
 }
 
-/** The controls. `change(next)` gets what the user has changed. Returns `{root, refresh()}`, for changes by others. */
+/**
+ * The controls. `change(next)` gets the partition or place that the user has changed, and applies `search()` with it.
+ * Returns `{root, unapplied, search(), refresh()}`. `unapplied` names what the controls show and the list does not use,
+ * and `refresh` is for changes by others.
+ */
 export function createQueryBar(partitions, query, change, signal) {
   const onPartition = (event) => change({ partition: event.target.value === "" ? null : Number(event.target.value) });
   const partition = select({ onchange: onPartition, "aria-label": "Partition" }, []);
@@ -98,24 +106,33 @@ export function createQueryBar(partitions, query, change, signal) {
     placeholder: HINTS[query.filter],
     "aria-label": "Search",
   });
-  const filter = select(
-    { "aria-label": "Search in", onchange: () => (text.placeholder = HINTS[filter.value]) },
-    FILTERS,
-    query.filter,
-  );
-  const search = () => change({ filter: filter.value, text: text.value, hasCase: hasCase.checked });
-  const hasCase = element("input", { type: "checkbox", checked: query.hasCase, onchange: search });
-  text.addEventListener("search", () => text.value === "" && query.text !== "" && search()); // its × was clicked
+  const filter = select({ "aria-label": "Search in", onchange: onFilter }, FILTERS, query.filter);
+  const hasCase = element("input", { type: "checkbox", checked: query.hasCase, onchange: () => change({}) });
+  const unapplied = element("div", { role: "status" });
+  const search = () => ({ filter: filter.value, text: text.value, hasCase: hasCase.checked });
+  text.addEventListener("search", () => text.value === "" && query.text !== "" && change({})); // its × was clicked
+
+  function onFilter() {
+    text.placeholder = HINTS[filter.value];
+    if (text.value !== "") change({});
+  }
 
   function onSubmit(event) {
     event.preventDefault();
-    search();
+    change({});
+  }
+
+  function showUnapplied() {
+    const reason = place.whyUnapplied() || (text.value !== query.text && "press Enter to search");
+    update(unapplied, reason && element("small", { class: "warning-text" }, `Not applied yet: ${reason}.`));
+    unapplied.hidden = !reason;
   }
 
   function refresh() {
     const options = [["", "All partitions"], ...partitions.map((one) => [one.id, `Partition ${one.id}`])];
     show(partition, [...select({}, options).children]).value = query.partition ?? "";
     place.refresh();
+    showUnapplied();
   }
 
   const root = element(
@@ -126,8 +143,11 @@ export function createQueryBar(partitions, query, change, signal) {
     element("span", { class: "joined" }, filter, text, element("button", {}, "Search")),
     element("label", { class: "check" }, hasCase, "Match case"),
   );
+  // A part of a date causes no `input` event.
+  for (const type of ["input", "change", "search", "submit", "keyup", "focusout"])
+    root.addEventListener(type, showUnapplied);
   refresh();
-  return { root, refresh };
+  return { root, unapplied, search, refresh };
 }
 
 function createPlace(query, change, signal) {
@@ -148,8 +168,18 @@ function createPlace(query, change, signal) {
     time: element("span", { class: "toolbar" }, since, element("label", { class: "check" }, "to before", until)),
   };
 
+  const hasPartialTime = () => since.validity.badInput || until.validity.badInput;
+
+  function whyUnapplied() {
+    if (chooser.value === "time" && hasPartialTime()) return "enter both a date and a time";
+    if (chooser.value === "time") return query.from !== "time" && "enter a range of time";
+    const isApplied = query.from === "offset" && offset.valueAsNumber === query.at;
+    return chooser.value === "offset" && !isApplied && "enter an offset, and press Enter";
+  }
+
   /** An empty field leaves its end of the range open. */
   function onTimes() {
+    if (hasPartialTime()) return;
     const [sinceMs, untilMs] = [since, until].map(({ value }) => (value ? Math.max(0, timeOfInput(value)) : null));
     if (!Number.isNaN(sinceMs + untilMs)) go("time", sinceMs ?? 0, untilMs);
   }
@@ -183,5 +213,5 @@ function createPlace(query, change, signal) {
   const places = isOther ? [...PLACES, [query.at, `Last ${exactDuration(60_000 * query.at)}`]] : PLACES;
   const chooser = select({ "aria-label": "From", onchange: () => choosePlace(chooser.value) }, places);
   signal.addEventListener("abort", timeZone.subscribe(showTimes));
-  return { root: [chooser, ...Object.values(parts)], refresh };
+  return { root: [chooser, ...Object.values(parts)], whyUnapplied, refresh };
 }

@@ -4,7 +4,7 @@
 
 import { findNode } from "./connection.js";
 import { endOfValue } from "./json_text.js";
-import { call, RequestError, stream } from "./request.js";
+import { call, isPassing, RequestError, stream } from "./request.js";
 
 const RUN_RECORDS = 200;
 const ANSWER_BYTES = 8 * 1024 * 1024;
@@ -13,7 +13,6 @@ const INTERNAL = ["__consumer_offsets", "__transaction_state"];
 const DECODED = /\{"type":"(AVRO|JSONSCHEMA|PROTOBUF|JSON)","data":/g;
 const OUTAGE_MS = 15_000; // a search waits so long for a partition, which is longer than an election takes
 const PAUSE_MS = 500;
-const PASSING = [0, 429, 502, 503, 504]; // no node, a busy one, no leader, a proxy without a node: a stream tries again
 
 /** The node decodes what has a schema, and the records of its own topics. */
 export const formatOf = (topic) => (INTERNAL.includes(topic) ? "decoded" : "schema");
@@ -216,7 +215,7 @@ export async function follow(
     } catch (error) {
       if (mine.signal.aborted && !signal.aborted) return false;
       mine.abort(); // closes a stream that is still open
-      if (signal.aborted || !PASSING.includes(error.status)) throw error;
+      if (signal.aborted || !isPassing(error)) throw error;
       failure = error;
       onWait?.(error);
     }

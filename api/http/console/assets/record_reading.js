@@ -3,9 +3,12 @@
 import { element, show, update } from "./elements.js";
 import { count, counted } from "./format.js";
 import { errorNotice, notice } from "./notices.js";
+import { PAGE_RECORDS } from "./record_cursors.js";
+import { sortOf } from "./record_display.js";
 import { openPages } from "./record_pages.js";
 import { viewOf } from "./record_query.js";
 import { follow } from "./record_reader.js";
+import { RequestError } from "./request.js";
 
 const LIVE_MAX = 5000;
 const LIVE_DRAW_MS = 100;
@@ -16,14 +19,15 @@ const OUT_OF_ORDER =
 
 /**
  * One reading at a time. `status` has the buttons that stop, pause and continue it, and `remarks` what the list lacks.
- * `change(next)` changes the query. Returns `{start(), view(), status, remarks}`.
+ * `change(next)` changes the query, and `onMore(rowsCount)` its number of rows.
+ * Returns `{start(), view(), showLacks(), status, remarks}`.
  */
-export function createReading({ topic, query, signal }, list, change) {
+export function createReading({ topic, query, display, signal }, list, { change, onMore }) {
   const text = element("span", { class: "muted" });
   const bar = element("progress", { "aria-label": "Done" });
   const button = (name, onclick) => element("button", { type: "button", onclick }, name);
   const stop = button("Stop", () => current.abort());
-  const more = button("More", run);
+  const more = button("More", readMore);
   const pause = button("Pause", togglePause);
   const problem = element("div");
   const lacks = element("div", { class: "troubles" });
@@ -36,9 +40,14 @@ export function createReading({ topic, query, signal }, list, change) {
       pages: null,
       page: { hasMore: true, isOutOfOrder: false },
       losses: new Set(),
-      live: query.live && { positions: null, pending: [], isPaused: false, dropped: null },
+      live: query.live && { positions: null, pending: [], hasEarlier: false, isPaused: false, dropped: null },
     };
     list.clear();
+    run();
+  }
+
+  function readMore() {
+    onMore(list.records().length + PAGE_RECORDS);
     run();
   }
 
@@ -63,30 +72,38 @@ export function createReading({ topic, query, signal }, list, change) {
     bar.hidden = stop.hidden = more.hidden = pause.hidden = true;
     text.textContent = "Reading…";
     show(problem);
+    showLacks();
     let hasFailed = false;
     try {
-      own.pages ??= await openPages(own.view, ending);
+      own.pages ??= await openReadable(own, ending);
       await (own.live ? followLive(own, calls) : readPage(own, calls));
     } catch (error) {
       hasFailed = !ending.aborted;
       if (hasFailed) show(problem, errorNotice(error, run));
+      mine.abort(); // Live may have a second request under way
     }
     if (mine !== current || signal.aborted) return;
     if (!hasFailed) list.append([]); // which says if there is none
     bar.hidden = stop.hidden = true;
     more.hidden = hasFailed || !own.page.hasMore;
-    text.textContent = `${summary()}${ending.aborted ? ", stopped" : ""}`;
+    if (hasFailed) text.textContent = list.records().length > 0 ? summary() : "Not read";
+    else text.textContent = `${summary()}${ending.aborted ? ", stopped" : ""}`;
     showLacks();
     if (hadFocus && document.activeElement === document.body) more.focus();
   }
 
   async function readPage(own, calls) {
-    own.page = await own.pages.next(calls);
+    own.page = await own.pages.next(calls, (query.rowsCount ?? PAGE_RECORDS) - list.records().length);
+  }
+
+  function showBar(done, total) {
+    bar.hidden = false;
+    bar.value = total ? done / total : 0;
   }
 
   function showProgress(done, total) {
-    stop.hidden = bar.hidden = false;
-    bar.value = total ? done / total : 0;
+    stop.hidden = false;
+    showBar(done, total);
     if (query.text !== "")
       text.textContent = `${count(done)} of ${count(total)} records searched, ${count(list.records().length)} found`;
   }
@@ -106,14 +123,16 @@ export function createReading({ topic, query, signal }, list, change) {
 
   function showLacks() {
     const { pages, page, losses, live } = reading;
-    const silent = pages?.partitions.filter((one) => one.end === null).map((one) => one.id) ?? [];
-    const missing = `The leader of partition ${silent.join(", ")} does not respond: its records are missing here.`;
+    const silent = pages ? silentIds(pages) : [];
+    const missing = `${silentText(silent)}: its records are missing here.`;
+    const isPartlySorted = pages && page.hasMore && sortOf(display) !== null;
     const held = pages?.partitions.filter((one) => one.isHeld) ?? [];
     const hidden = `An open transaction hides the newest records of ${counted(held.length, "partition")} until it ends.`;
     const others = losses.size > LOSSES_SHOWN && `${count(losses.size - LOSSES_SHOWN)} more parts are missing.`;
     update(
       lacks,
       silent.length > 0 && errorNotice({ message: missing }, start),
+      isPartlySorted && element("small", {}, "Only the listed records are sorted. The topic has more."),
       [...[...losses].slice(0, LOSSES_SHOWN), others].filter(Boolean).map((loss) => notice("warning", loss)),
       !live && held.length > 0 && element("small", {}, hidden),
       !live && page.hasMore && page.isOutOfOrder && element("small", {}, OUT_OF_ORDER),
@@ -123,15 +142,15 @@ export function createReading({ topic, query, signal }, list, change) {
 
   // -- Live -----------------------------------------------------------------------------------------------------------
 
-  /** The newest page, and above it the records in the order of their arrival. A search shows only new matches. */
+  /** The newest page, and above it the records in the order of their arrival. They do not wait for a long search. */
   async function followLive(own, calls) {
     const { pages, live, view } = own;
     if (pages.partitions.length > STREAMED_MAX)
       throw new Error(`${topic} has more than ${STREAMED_MAX} partitions: choose one of them to follow it.`);
-    if (live.positions === null && query.text === "") await pages.next(calls);
-    calls.signal.throwIfAborted();
+    const earlier = readEarlier(own, calls);
+    if (query.text === "") await earlier;
     live.positions ??= pages.partitions.map((one) => one.end ?? "latest");
-    bar.hidden = stop.hidden = true;
+    live.isConnected = false;
     pause.hidden = false;
     showArrivals();
     let timer = 0;
@@ -144,14 +163,30 @@ export function createReading({ topic, query, signal }, list, change) {
       drop(live, live.pending.splice(0, live.pending.length - LIVE_MAX));
       timer ||= setTimeout(draw, LIVE_DRAW_MS);
     }
-    await follow(pages.source, view.partition, live.positions, { ...calls, isLive: true, onRecords, onProgress: null });
+    function onWait(error) {
+      live.isConnected = !(error instanceof RequestError); // else only one partition waits
+      calls.onWait(error);
+      timer ||= setTimeout(draw, LIVE_DRAW_MS);
+    }
+    const following = { ...calls, isLive: true, onRecords, onWait, onProgress: null };
+    await Promise.all([earlier, follow(pages.source, view.partition, live.positions, following)]);
+  }
+
+  async function readEarlier(own, calls) {
+    if (own.live.hasEarlier) return;
+    const onProgress = (done, total) => calls.signal.aborted || showBar(done, total);
+    own.page = await own.pages.next({ ...calls, onProgress, onWait: null });
+    own.live.hasEarlier = true;
+    calls.signal.throwIfAborted();
+    bar.hidden = true;
   }
 
   function showArrivals() {
     const { live } = reading;
     if (!live.isPaused) drop(live, list.prepend(live.pending.splice(0).reverse(), LIVE_MAX));
     const listed = counted(list.records().length, "record");
-    text.textContent = live.isPaused ? `Paused, ${listed}, ${count(live.pending.length)} new` : `Following, ${listed}`;
+    const state = live.isConnected ? "Following" : "Connecting";
+    text.textContent = live.isPaused ? `Paused, ${listed}, ${count(live.pending.length)} new` : `${state}, ${listed}`;
     update(pause, live.isPaused ? "Resume" : "Pause");
     showLacks();
   }
@@ -168,7 +203,19 @@ export function createReading({ topic, query, signal }, list, change) {
   }
 
   const status = element("div", { class: "toolbar status" }, bar, text, stop, more, pause);
-  return { start, view: () => reading.view, status, remarks: [problem, lacks] };
+  return { start, view: () => reading.view, showLacks, status, remarks: [problem, lacks] };
+}
+
+const silentIds = ({ partitions }) => partitions.filter((one) => one.end === null).map((one) => one.id);
+const silentText = (ids) => `The leader of partition ${ids.join(", ")} does not respond`;
+
+/** Opens the pages of a reading. It fails, instead of listing nothing, if only silent partitions can have records. */
+async function openReadable({ view, live }, signal) {
+  const pages = await openPages(view, signal);
+  const silent = silentIds(pages);
+  if (!live && silent.length > 0 && pages.offsetsCount === 0)
+    throw new RequestError(503, { message: `${silentText(silent)}.` });
+  return pages;
 }
 
 /** Counts the records that Live has no room for, and remembers their range of time. */

@@ -1,13 +1,14 @@
 // One record: its key, value and headers. Key and value each have a decoder, and can be copied and saved as they are shown.
 
 import { copyButton, download } from "./clipboard.js";
+import { atPresentNode } from "./connection.js";
 import { decode, DECODERS, needsStored } from "./decoders.js";
 import { badge, element, select, show } from "./elements.js";
 import { bytes, count, time, timeZone } from "./format.js";
 import { createJsonView } from "./json_view.js";
 import { createLines } from "./lines.js";
 import { marked, markedWithEdges, matchesIn } from "./matches.js";
-import { attempt } from "./notices.js";
+import { announce, attempt } from "./notices.js";
 import { fromBase64, hex, octetsOf, textOf, toBase64 } from "./octets.js";
 import { openSchemaOfRecord } from "./subject_view.js";
 
@@ -45,7 +46,7 @@ export function createRecordView({ topic, query, display }, record, { stored, on
       "div",
       { class: "toolbar" },
       copyButton("Copy record", "Record", async () => JSON.stringify(await stored())),
-      copyButton("Copy link", "Link", () => location.href),
+      copyButton("Copy link", "Link", () => atPresentNode(location.href)),
       actions,
     ),
     queues,
@@ -101,10 +102,11 @@ function createPart(title, part, { topic, decoder, stored, matchesOf, fileName }
     else download(`${fileName}.txt`, [octetsOf(part.isDecoded ? await stored() : part)]);
   }
 
+  const onSave = () => save().catch((error) => announce(`${title} not downloaded: ${error.message}`, "bad"));
   const copy = copyButton("Copy", title, () => shown.text ?? toBase64(shown.octets));
   const saving = element(
     "button",
-    { type: "button", "aria-label": `Download ${title.toLowerCase()}`, onclick: save },
+    { type: "button", "aria-label": `Download ${title.toLowerCase()}`, onclick: onSave },
     "Download",
   );
   copy.setAttribute("aria-label", `Copy ${title.toLowerCase()}`);

@@ -12,6 +12,8 @@ const PAUSE_MS = 500;
 const JITTER_MS = 500;
 const OVERLOAD_MS = 30_000; // a request is retried so long after 429, which leaves it time to end within ANSWER_MS
 const WORK_MS = 10;
+const SILENCE_MS = 35_000; // a node sends a keep-alive every 15 s, so two are missing
+const PASSING = [0, 429, 502, 503, 504]; // no node, a busy one, no leader, a proxy without a node
 
 /** `user`: who is logged in, or null. `refusal`: why the page needs a login now, or null. */
 export const login = createStore({ user: null, refusal: null, ...JSON.parse(sessionStorage.getItem(LOGIN)) });
@@ -26,6 +28,9 @@ export class RequestError extends Error {
   }
 }
 
+/** Whether the same read may succeed later, without anything that the user must do. */
+export const isPassing = (error) => PASSING.includes(error.status);
+
 /**
  * `call("getKafkaTopic", {topic})` returns the answer. Parameters that the path does not name are the query, without
  * those that are null. A body is sent as JSON, unless it is text already. `parse` reads the answer, and `onHeaders` gets its headers.
@@ -33,28 +38,54 @@ export class RequestError extends Error {
  */
 export async function call(operation, parameters = {}, { body, signal, isRead, parse = JSON.parse, onHeaders } = {}) {
   const timeout = AbortSignal.timeout(ANSWER_MS);
-  const response = await send(operation, parameters, {
-    body,
-    isRead,
-    signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
-  });
+  const ending = signal ? AbortSignal.any([signal, timeout]) : timeout;
+  const mayRepeat = isRead ?? methodOf(operation) === "GET";
+  const onFailure = (error) => (mayRepeat ? failRead(error) : Promise.reject(error));
+  const response = await send(operation, parameters, { body, mayRepeat, signal: ending }).catch(onFailure);
   onHeaders?.(response.headers);
-  const text = await response.text();
+  const text = await response.text().catch(onFailure);
   return text ? parse(text) : null;
+}
+
+/** Returns the JSON of a file that the node serves beside its operations. */
+export function readDocument(address, signal) {
+  return fetchAsUser(address, { signal })
+    .then(checked)
+    .then((response) => response.json())
+    .catch(failRead);
 }
 
 /** For `catch` after a request whose part of a page may be left out: a user without the permission gets `fallback`. */
 export const ifDenied = (fallback) => (error) => (error.status === 403 ? fallback : Promise.reject(error));
 
-/** Calls `onLines` with the JSON objects of an answer that may have no end, as they come; `onHeaders` first. */
+/**
+ * Calls `onLines` with the JSON objects of an answer that may have no end, as they come; `onHeaders` first.
+ * A stream that falls silent fails as a broken one does, because a proxy may keep a dead connection open.
+ */
 export async function stream(operation, parameters, { signal, onHeaders, onLines, parse }) {
-  const response = await send(operation, parameters, { signal, accept: "application/x-ndjson" });
+  const silence = new AbortController();
+
+  async function unlessSilent(waiting) {
+    const timer = setTimeout(() => silence.abort(new DOMException("silent", "TimeoutError")), SILENCE_MS);
+    try {
+      return await waiting;
+    } catch (error) {
+      return failRead(silence.signal.reason ?? error);
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+
+  const ending = AbortSignal.any([signal, silence.signal]);
+  const response = await unlessSilent(
+    send(operation, parameters, { signal: ending, mayRepeat: true, accept: "application/x-ndjson" }),
+  );
   onHeaders(response.headers);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let pieces = [];
   let pausedAt = performance.now();
   for (;;) {
-    const { value, done } = await reader.read().catch(lostStream);
+    const { value, done } = await unlessSilent(reader.read());
     if (done) break;
     const lines = value.split("\n");
     pieces.push(lines[0]);
@@ -69,8 +100,10 @@ export async function stream(operation, parameters, { signal, onHeaders, onLines
   }
 }
 
-async function lostStream(error) {
-  if (error.name === "AbortError") throw error;
+/** Throws the error of a read. The browser's errors for a silent or broken connection become passing ones. */
+async function failRead(error) {
+  if (error.name === "TimeoutError") throw new RequestError(0, { message: "The node has not responded in time." });
+  if (!(error instanceof TypeError)) throw error;
   await findNode();
   throw new RequestError(0, { message: "The connection to the node was lost." });
 }
@@ -90,9 +123,8 @@ export function addressOf(operation, parameters = {}) {
   return query.size ? `${path}?${query}` : path;
 }
 
-async function send(operation, parameters, { body, signal, isRead, accept = "application/json" }) {
+async function send(operation, parameters, { body, signal, mayRepeat, accept = "application/json" }) {
   const method = methodOf(operation);
-  const mayRepeat = isRead ?? method === "GET";
   const address = addressOf(operation, parameters);
   const { authorization } = login.get();
   const headers = { Accept: accept, ...loginHeaders(authorization) };
@@ -101,10 +133,7 @@ async function send(operation, parameters, { body, signal, isRead, accept = "app
   const patientUntil = performance.now() + ELECTION_MS;
   for (let tries = knownNodes().length + 2; ; tries--) {
     const node = connection.get().node ?? (await findNode());
-    if (node === null)
-      throw new RequestError(0, {
-        message: "No node of the cluster responds. The page resumes as soon as a node does.",
-      });
+    if (node === null) throw new RequestError(0, { message: "No node of the cluster responds." });
     // A read does not wait for a node that hangs. A change does, because only that node can report its outcome.
     const ending = AbortSignal.any([signal, mayRepeat && whenNodeIsLeft()].filter(Boolean));
     try {

@@ -114,21 +114,21 @@ function openAll(root, route) {
 
 /** Returns `cell(row)`, which names a schedule's task. That takes its whole record, and the permission to read the topic. */
 function createTaskCells(topic) {
-  let isDenied = false; // a node logs each denial, so it is not asked again
+  let denial = null; // a node logs each denial, so it is not asked again
 
   async function read(key) {
     const [id] = JSON.parse(key);
-    if (isDenied) return "hidden";
+    if (denial) throw denial;
     try {
       return taskName(contentOf((await call("getKraftSchedule", { topic, schedule_id: id })).value));
     } catch (error) {
-      isDenied ||= error.status === 403;
-      return isDenied ? "hidden" : "not read";
+      if (error.status === 403) denial = error;
+      throw error;
     }
   }
 
   const cell = createLazyCells({
-    read: (keys) => Promise.all(keys.map(read)),
+    read: (keys) => keys.map(read),
     together: RECORDS_AT_ONCE,
     freshMs: RECORD_FRESH_MS,
   });

@@ -35,16 +35,13 @@ function openList(root, route, signal) {
     debounce(() => search.isConnected && showRows(), 60),
   );
   const readLatest = (subject) =>
-    call("getSubjectVersion", { subject, version: "latest" }, { signal }).then(
-      (one) => ({ ...one, schema: null }),
-      () => null,
-    );
+    call("getSubjectVersion", { subject, version: "latest" }, { signal }).then((one) => ({ ...one, schema: null }));
   const lazyCell = createLazyCells({
-    read: (subjects) => Promise.all(subjects.map(readLatest)),
+    read: (subjects) => subjects.map(readLatest),
     together: 6,
     freshMs: LOAD_MS - 1000,
   });
-  const latest = (draw) => (subject) => lazyCell(subject, (one) => (one === null ? "–" : draw(one)));
+  const latest = (draw) => (subject) => lazyCell(subject, draw);
   const table = createTable({
     label: "Subjects",
     empty: "No subject matches",
@@ -77,9 +74,10 @@ function openList(root, route, signal) {
     "There is no schema yet",
     `Register one here, or give your producers schema.registry.url=${HOME}`,
   );
-  let subjects = [];
+  let subjects = null;
 
   function showRows() {
+    if (subjects === null) return;
     const wanted = search.value.trim().toLowerCase();
     const rows = subjects.filter((subject) => subject.toLowerCase().includes(wanted));
     route.keep({ search: search.value });

@@ -5,12 +5,14 @@ import { openForm, Question } from "./dialog.js";
 import { badge, element, field, searchBox, select, show } from "./elements.js";
 import { checkbox, labelled, textInput, watchEdits } from "./form.js";
 import { bytes, counted, exactDuration } from "./format.js";
-import { attempt } from "./notices.js";
+import { announce, attempt } from "./notices.js";
 import { prose } from "./prose.js";
 import { call } from "./request.js";
 import { takesUnit, withoutUnit } from "./units.js";
 
 const SPREAD_MS = 1000;
+const FOR_ALL_NODES = "DYNAMIC_DEFAULT_BROKER_CONFIG";
+const FOR_ONE_NODE = "DYNAMIC_BROKER_CONFIG";
 const NUMBERS = ["INT", "LONG", "SHORT", "DOUBLE"];
 const UNIT_HINTS = {
   ms: "You can add a unit, as in 90s, 12h or 30d.",
@@ -78,13 +80,13 @@ export function createNodeSettings(broker_id) {
     scopes: [
       {
         text: "All nodes",
-        source: "DYNAMIC_DEFAULT_BROKER_CONFIG",
+        source: FOR_ALL_NODES,
         operation: "updateKafkaClusterConfigs",
         parameters: {},
       },
       {
         text: `Node ${broker_id} only`,
-        source: "DYNAMIC_BROKER_CONFIG",
+        source: FOR_ONE_NODE,
         operation: "updateKafkaBrokerConfigs",
         parameters: { broker_id },
       },
@@ -108,7 +110,7 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
   const place = element("div", { class: "settings" });
   const search = searchBox("Search settings", "", showSections);
   const opened = new Map(isLong ? [] : [["Other", true]]).set("Changed", true).set("Common", true);
-  let settings = [];
+  let settings = null;
 
   function sectionOf(one) {
     if (!one.is_default) return "Changed";
@@ -117,6 +119,7 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
   }
 
   function showSections() {
+    if (settings === null) return;
     const wanted = search.value.trim().toLowerCase();
     const found = Map.groupBy(
       settings.filter((one) =>
@@ -281,7 +284,10 @@ function change(setting, scopes, readSettings) {
     await call(chosenScope().operation, chosenScope().parameters, { body: alteration() }).catch((error) => {
       throw error.status === 400 && unitHint ? new Error(`${error.message}. ${unitHint}`) : error;
     });
-    return `${name} is changed.`;
+    const caveat = chosenScope().source === FOR_ALL_NODES && (await describeOverrides(name));
+    if (!caveat) return `${name} is changed.`;
+    announce(`${name} is changed for all nodes, but ${caveat}`, "bad");
+    return null;
   }
 
   return openForm({
@@ -301,6 +307,17 @@ function change(setting, scopes, readSettings) {
     nameIfDestructive: scopes[0].parameters.topic ?? scopes[0].parameters.group ?? name,
     submit,
   });
+}
+
+/** Says which online nodes have a value of their own, which hides the one for all nodes. Empty if none has. */
+async function describeOverrides(name) {
+  try {
+    const { data } = await call("listKafkaAllBrokerConfigs");
+    const overrides = data.filter((row) => row.name === name && row.source === FOR_ONE_NODE);
+    return overrides.map((row) => `node ${row.broker_id} keeps its own value, ${row.value}`).join("; ");
+  } catch (error) {
+    return `it is not known whether a node keeps its own value: ${error.message}`;
+  }
 }
 
 /** `604800000 (7 d)`: numbers with a unit are shown in a larger one too. */

@@ -11,7 +11,7 @@ import { count, time } from "./format.js";
 import { isJson } from "./json_text.js";
 import { createJsonView } from "./json_view.js";
 import { createLines } from "./lines.js";
-import { attempt } from "./notices.js";
+import { attempt, notice } from "./notices.js";
 import { call } from "./request.js";
 import { comparedText, registerSchema, schemaText, TYPES } from "./schema_form.js";
 
@@ -40,6 +40,8 @@ export function createSubjectView(subject, route, signal, { onDelete }) {
         ask("getSubjectConfig", { defaultToGlobal: true }),
       ]);
       const [version, against] = [route.query.get("version") ?? versions.at(-1), route.query.get("against")];
+      const gone = [version, against].find((one) => /^\d+$/.test(one) && !versions.includes(Number(one)));
+      if (gone) return mine === loads && showGone(gone, versions);
       const [shown, other] = await Promise.all([
         ask("getSubjectVersion", { version }),
         against && ask("getSubjectVersion", { version: against }),
@@ -58,9 +60,18 @@ export function createSubjectView(subject, route, signal, { onDelete }) {
     });
   }
 
+  function showGone(version, versions) {
+    const onchange = ({ target }) => load({ version: target.value, against: null });
+    const options = [["", "Choose a version…"], ...versionOptions(versions, "Version")];
+    show(
+      root,
+      element("div", { class: "toolbar" }, select({ name: "version", "aria-label": "Version", onchange }, options)),
+      notice("warning", `${subject} has no version ${version}. It may have been deleted.`),
+    );
+  }
+
   function toolbarOf(versions, shown, other) {
-    const options = (text) =>
-      versions.toReversed().map((one) => [one, `${text} ${one}${one === versions.at(-1) ? " (latest)" : ""}`]);
+    const options = (text) => versionOptions(versions, text);
     const button = (text, onclick, kind) => element("button", { type: "button", class: kind, onclick }, text);
     const onVersion = ({ target }) =>
       load({ version: target.value, against: other && versions[versions.indexOf(Number(target.value)) - 1] });
@@ -153,6 +164,9 @@ export function createSubjectView(subject, route, signal, { onDelete }) {
   load();
   return root;
 }
+
+const versionOptions = (versions, text) =>
+  versions.toReversed().map((one) => [one, `${text} ${one}${one === versions.at(-1) ? " (latest)" : ""}`]);
 
 /** Shows the schema that a record names, which may be of a foreign registry. */
 export function openSchemaOfRecord(topic, id) {

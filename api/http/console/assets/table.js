@@ -16,7 +16,7 @@ let idsCount = 0;
  *
  * `identity` names the fields by which a row is recognized after a refresh. Without it, a changed row is another row.
  * `onOpen(row)` runs on a click and on Enter, and `onMove(row)` when the arrow keys choose a row.
- * `sort` is `{title, isDescending}` or null, and `onSort` gets each new one. Returns `{root, setRows}`.
+ * `sort` is `{title, isDescending}` or null, and `onSort` gets each new one. Returns `{root, setRows, chooseRow(row)}`.
  */
 export function createTable({
   label,
@@ -219,7 +219,7 @@ export function createTable({
   }
 
   new ResizeObserver(schedule).observe(root);
-  return { root, setRows };
+  return { root, setRows, chooseRow: (row) => choose(keysOf([row], identity)[0]) };
 }
 
 /** A different text for each row. Rows with the same identity are numbered. */

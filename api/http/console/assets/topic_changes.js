@@ -3,10 +3,10 @@
 import { changeOf } from "./consequences.js";
 import { openForm, Outdated } from "./dialog.js";
 import { element, field, select } from "./elements.js";
-import { columns, textInput } from "./form.js";
+import { columns, showField, textInput } from "./form.js";
 import { count, counted } from "./format.js";
 import { notice } from "./notices.js";
-import { call } from "./request.js";
+import { call, ifDenied } from "./request.js";
 
 const DAY_MS = 86_400_000;
 const RETENTIONS = [
@@ -36,9 +36,11 @@ export async function createTopic() {
   const partitions = element("input", { type: "number", min: 1, max: 10_000, placeholder: "default" });
   const replicas = element("input", { type: "number", min: 1, max: 100, placeholder: "default" });
   const retention = select({}, RETENTIONS, "");
-  const policy = select({}, POLICIES, "");
+  const retentionField = field("Keep records for", retention);
+  const onPolicy = () => showField(retentionField, policy.value !== "compact"); // compaction alone ignores retention
+  const policy = select({ oninput: onPolicy }, POLICIES, "");
   const configs = () => [
-    ...(retention.value ? [{ name: "retention.ms", value: retention.value }] : []),
+    ...(retention.value && !retention.disabled ? [{ name: "retention.ms", value: retention.value }] : []),
     ...(policy.value ? [{ name: "cleanup.policy", value: policy.value }] : []),
   ];
 
@@ -58,7 +60,7 @@ export async function createTopic() {
         field("Partitions", partitions, "The most consumers of one group that can read in parallel."),
         field("Replicas", replicas, "The replication factor. With 3, the topic stays available if one node fails."),
       ),
-      columns(field("Keep records for", retention), field("Cleanup policy", policy)),
+      columns(field("Cleanup policy", policy), retentionField),
       element("p", { class: "muted" }, "The topic's page has all other settings."),
     ],
     changes: () => [changeOf("createKafkaTopic", {}, newTopic())],
@@ -104,7 +106,7 @@ export function growTopic(topic) {
 
 /** The topic's settings by name, or none if the user may not read them. The cluster enforces them in any case. */
 async function readSettings(read, topic) {
-  const { data } = await read("listKafkaTopicConfigs", { topic }).catch(() => ({ data: [] }));
+  const { data } = await read("listKafkaTopicConfigs", { topic }).catch(ifDenied({ data: [] }));
   return new Map(data.filter((row) => row.topic_name === topic).map((row) => [row.name, row.value]));
 }
 
@@ -164,7 +166,8 @@ async function trim(topic, { topic_id, partitions }) {
 
 export function trimPartition(topic, { partition_id, log_start_offset, high_watermark }) {
   const before = element("input", { type: "number", min: 0, max: Number.MAX_SAFE_INTEGER, required: true });
-  const hint = `The partition's offsets run from ${count(log_start_offset)} to ${count(high_watermark)}. Deleted records cannot be restored.`;
+  const range = `The partition's offsets run from ${count(log_start_offset)} to ${count(high_watermark - 1)}. `;
+  const hint = `${high_watermark > log_start_offset ? range : ""}Deleted records cannot be restored.`;
   return openForm({
     title: `Trim partition ${partition_id} of ${topic}`,
     action: "Delete records",

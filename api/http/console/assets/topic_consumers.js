@@ -7,7 +7,7 @@ import { keepLoaded } from "./figures.js";
 import { count } from "./format.js";
 import { stateBadge } from "./group_page.js";
 import { DEAD_COLUMN, LAG_COLUMNS, missingGroups, pointsOf } from "./lags.js";
-import { call } from "./request.js";
+import { call, ifDenied } from "./request.js";
 import { createTable } from "./table.js";
 
 const LOAD_MS = 5000;
@@ -15,7 +15,12 @@ const LOAD_MS = 5000;
 // To Kafka's protocol, a queue that has only HTTP workers is empty and has no members.
 const isQueue = (one) => "share_group_id" in one;
 const stateOf = (one) => (isQueue(one) ? `${one.is_paused ? "paused " : ""}queue` : one.state);
-const membersOf = (one) => one.workers_count ?? one.members_count;
+const membersOf = (one) => (one.mayBeQueue ? null : (one.workers_count ?? one.members_count));
+
+function stateCell(one) {
+  if (one.mayBeQueue) return badge("unknown");
+  return isQueue(one) ? badge(stateOf(one), one.is_paused ? "warning" : "") : stateBadge(one.state);
+}
 
 export function createConsumersTab({ topic, route }) {
   const problem = element("div");
@@ -31,7 +36,7 @@ export function createConsumersTab({ topic, route }) {
       group,
       {
         title: "State",
-        cell: (one) => (isQueue(one) ? badge(stateOf(one), one.is_paused ? "warning" : "") : stateBadge(one.state)),
+        cell: stateCell,
         order: stateOf,
         width: "150px",
         isWide: true,
@@ -53,8 +58,12 @@ export function createConsumersTab({ topic, route }) {
     ],
   });
 
-  let queues = new Map();
-  const withQueues = (lags) => lags.map((one) => ({ ...queues.get(one.consumer_group_id), ...one }));
+  let queues = null;
+  const withQueue = (one) => ({
+    ...queues?.get(one.consumer_group_id),
+    ...one,
+    mayBeQueue: queues === null && !one.members_count,
+  });
 
   async function load(signal) {
     const answer = await call("listKraftConsumerLags", { topic, seconds: 3600 }, { signal });
@@ -65,7 +74,7 @@ export function createConsumersTab({ topic, route }) {
       series.sort((one, other) => (one.name < other.name ? -1 : 1)),
       lastHour(series),
     ); // so that each keeps its colour
-    table.setRows(withQueues(data));
+    table.setRows(data.map(withQueue));
     show(
       missing,
       missingGroups(answer),
@@ -74,9 +83,12 @@ export function createConsumersTab({ topic, route }) {
     );
     if (data.length === 0) return unanswered;
     // This list fails while any coordinator is away, so the lags do not wait for it.
-    const listed = await call("listKraftShareGroups", {}, { signal, isRead: false }).catch(() => ({ data: [] }));
+    const listed = await call("listKraftShareGroups", {}, { signal, isRead: false })
+      .catch(ifDenied({ data: [] }))
+      .catch(() => null);
+    if (listed === null) return [...unanswered, "a coordinator of queues"];
     queues = new Map(listed.data.map((one) => [one.share_group_id, one]));
-    table.setRows(withQueues(data));
+    table.setRows(data.map(withQueue));
     return unanswered;
   }
 

@@ -1,7 +1,8 @@
 // The records of one topic: browse them, follow them, search them, write one.
 
+import { topicAddress } from "./addresses.js";
 import { element, show } from "./elements.js";
-import { announce, attempt } from "./notices.js";
+import { announce, attempt, notice } from "./notices.js";
 import { produce } from "./produce_form.js";
 import { addressOfDisplay, createDisplayBar, readDisplay, useZoneOf } from "./record_display.js";
 import { openExport } from "./record_export.js";
@@ -12,9 +13,21 @@ import { findPartitions, isCut, readRecord, readStored } from "./record_reader.j
 import { createReading } from "./record_reading.js";
 import { createRecordView } from "./record_view.js";
 
-export function createMessagesTab({ topic, route, partitions }) {
+export function createMessagesTab({ topic, route, partitions, topicId }) {
   const ending = new AbortController();
   const root = element("div", { class: "tab" });
+  let shownId = null;
+
+  /** The rows, and the offsets in the address, belong to the topic that is gone. */
+  function checkTopic(id) {
+    shownId ??= id;
+    if (id === shownId) return;
+    ending.abort();
+    const link = element("a", { class: "button", href: topicAddress(topic) }, "Show the new topic");
+    show(root, notice("warning", element("span", {}, `Topic ${topic} was deleted and recreated.`), link));
+  }
+
+  ending.signal.addEventListener("abort", topicId.subscribe(checkTopic));
   attempt(root, () => openMessages(root, route, topic, partitions, ending.signal));
   return { root, end: () => ending.abort() };
 }
@@ -30,11 +43,14 @@ async function openMessages(root, route, topic, latestPartitions, signal) {
   const list = createRecordList(page, {
     onOpen: openRecord,
     onMove: (row) => place.children.length > 1 && openRecord(row),
-    onSort: (sort) => route.keep(addressOfDisplay(Object.assign(display, { sort }))),
+    onSort(sort) {
+      route.keep(addressOfDisplay(Object.assign(display, { sort })));
+      reading.showLacks();
+    },
   });
   const place = element("div", { class: "split" }, list.root);
   const queuesOf = createRecordQueues(topic, signal);
-  const reading = createReading(page, list, changeWithBar);
+  const reading = createReading(page, list, { change: changeWithBar, onMore });
   const live = element("button", { type: "button", "aria-pressed": String(query.live), onclick: toggleLive }, "Live");
   const save = element(
     "button",
@@ -52,13 +68,20 @@ async function openMessages(root, route, topic, latestPartitions, signal) {
     ),
   );
   const displayBar = createDisplayBar(topic, display, { fields: list.fields, onChange: redraw });
-  show(root, bar.root, element("div", { class: "toolbar" }, reading.status, displayBar), reading.remarks, place);
+  const statusBar = element("div", { class: "toolbar" }, reading.status, displayBar);
+  show(root, bar.root, bar.unapplied, statusBar, reading.remarks, place);
   route.keep(addressOfDisplay(display));
 
   function redraw() {
     route.keep(addressOfDisplay(display));
     list.redraw();
+    reading.showLacks();
     showRecordOfAddress();
+  }
+
+  function onMore(rowsCount) {
+    query.rowsCount = rowsCount;
+    route.keep({ rows: rowsCount });
   }
 
   function showRecordOfAddress() {
@@ -66,11 +89,13 @@ async function openMessages(root, route, topic, latestPartitions, signal) {
     if (offset >= 0) showRecord(partition, offset, null);
   }
 
+  /** Every change also applies the search that the bar shows. */
   function change(next) {
-    Object.assign(query, next);
+    Object.assign(query, bar.search(), { rowsCount: null }, next);
     live.setAttribute("aria-pressed", String(query.live));
     route.keep(addressOfQuery(query));
     showBeside(null);
+    list.choose(null);
     reading.start();
   }
 
@@ -116,6 +141,7 @@ async function openMessages(root, route, topic, latestPartitions, signal) {
       if (panel.isConnected) panel.replaceWith(view); // else another record was opened meanwhile
     };
     showBeside(panel);
+    list.choose({ partition_id: partition, offset });
     await attempt(panel, load);
   }
 

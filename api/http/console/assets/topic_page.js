@@ -1,7 +1,7 @@
 // One topic: its figures, and a tab each for its messages, consumers, partitions, schemas and settings.
 //
-// A tab is a function of `{topic, route, partitions}` that returns `{root, end}`. `partitions` is a store of the
-// topic's partitions, and has `reload()`.
+// A tab is a function of `{topic, route, partitions, topicId}` that returns `{root, end}`. `partitions` is a store of
+// the topic's partitions, and has `reload()`. `topicId` is a store too, which changes if the topic is recreated.
 
 import { pageAddress, topicAddress } from "./addresses.js";
 import { element, pageHead, show, tabs, trail } from "./elements.js";
@@ -35,6 +35,7 @@ export function openTopic(root, route, topic) {
   const figures = element("div", { class: "is-small" });
   const place = element("div", { class: "tab" });
   const partitions = { ...createStore(null), reload: () => loading.now() };
+  const topicId = createStore(null);
   let looks = []; // {at, written}
   let tab = null;
   let shownSource; // the notice stays while it holds, so that its command can be copied
@@ -58,6 +59,7 @@ export function openTopic(root, route, topic) {
       isKnown ? sum("size_bytes") : null,
       perSecond,
     );
+    topicId.set(about.topic_id);
     partitions.set(data);
     return unanswered;
   }
@@ -100,7 +102,7 @@ export function openTopic(root, route, topic) {
 
   function showTab(name) {
     tab?.end();
-    tab = TABS.get(name)[1]({ topic, route, partitions });
+    tab = TABS.get(name)[1]({ topic, route, partitions, topicId });
     show(place, tab.root);
   }
 
@@ -125,7 +127,7 @@ export function openTopic(root, route, topic) {
     place,
   );
   const loading = keepLoaded(problem, load, PARTITIONS_MS);
-  const schedulesLoading = keepLoadedIfAllowed(scheduled, showSchedules, PARTITIONS_MS);
+  const schedulesLoading = keepLoadedIfAllowed(scheduled, showSchedules, PARTITIONS_MS, { name: "Schedules" });
   route.keep({ show: chosen === "messages" ? null : chosen });
   showTab(chosen);
   return () => {

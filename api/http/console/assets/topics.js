@@ -4,7 +4,7 @@ import { topicAddress } from "./addresses.js";
 import { badge, element, pageHead, searchBox, show } from "./elements.js";
 import { copyBadge, keepLoaded, sizeCell } from "./figures.js";
 import { bytes, count, counted, exactDuration, rate } from "./format.js";
-import { call } from "./request.js";
+import { call, ifDenied } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
 import { createTopic } from "./topic_changes.js";
@@ -23,7 +23,7 @@ export async function open(root, route, signal) {
 }
 
 function openList(root, route) {
-  let topics = new Map(); // the objects stay, so that the table keeps its chosen row
+  let topics = null; // the objects stay, so that the table keeps its chosen row
   let rates = null;
   const rateOf = (topic) => (rates && topic.size_bytes !== null ? (rates.get(topic.topic_name) ?? 0) : null); // no size: a leader is silent
   const problem = element("div");
@@ -85,6 +85,7 @@ function openList(root, route) {
   });
 
   function showRows() {
+    if (topics === null) return;
     const wanted = search.value.trim().toLowerCase();
     const sorted = [...topics.values()]
       .filter((topic) => withInternal.checked || !topic.is_internal)
@@ -100,7 +101,7 @@ function openList(root, route) {
     topics = new Map(
       data.map((topic) => [
         topic.topic_name,
-        Object.assign(topics.get(topic.topic_name) ?? {}, { mirror_source: null }, topic),
+        Object.assign(topics?.get(topic.topic_name) ?? {}, { mirror_source: null }, topic),
       ]),
     );
     showRows();
@@ -108,10 +109,11 @@ function openList(root, route) {
   }
 
   async function loadRates(signal) {
-    const answer = await call("listKraftTopicRates", { limit: TOPICS_MAX }, { signal }).catch(() => null);
-    const before = [...topics.values()].map(rateOf);
+    const answer = await call("listKraftTopicRates", { limit: TOPICS_MAX }, { signal }).catch(ifDenied(null));
+    const listed = [...(topics?.values() ?? [])];
+    const before = listed.map(rateOf);
     rates = answer && new Map(answer.data.map((one) => [one.topic_name, one.records_in_per_s]));
-    if ([...topics.values()].some((topic, index) => rateOf(topic) !== before[index])) showRows();
+    if (listed.some((topic, index) => rateOf(topic) !== before[index])) showRows();
     return answer?.unanswered;
   }
 
