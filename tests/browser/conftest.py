@@ -13,19 +13,27 @@ from tests.faults.harness.cluster import Cluster
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
 QUIET = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-first-run"]
 WAIT_MS = 20_000
+SETTINGS = ["offsets.topic.num.partitions=1", "broker.session.timeout.ms=3000", "broker.heartbeat.interval.ms=500"]
 
 expect.set_options(timeout=WAIT_MS)
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
-    """A page costs seconds of CPU, so no test here is a fast one. CI runs the unmarked tests of test_every_page.py."""
+    """A page costs seconds of CPU, so no test here is a fast one. CI runs the unmarked tests of test_every_page.py.
+
+    What CI runs in Chromium, `--long` runs in Firefox too.
+    """
     for item in items:
-        is_here = item.path.is_relative_to(Path(__file__).parent)
-        if is_here and not item.get_closest_marker("long"):
+        if not item.path.is_relative_to(Path(__file__).parent):
+            continue
+        if not item.get_closest_marker("long"):
             item.add_marker(pytest.mark.long)
-            if item.path.name == "test_every_page.py":
+            if item.function.__module__.endswith("test_every_page"):
                 item.add_marker(pytest.mark.ci)
+        if item.path.name == "test_firefox.py" and item.get_closest_marker("ci"):
+            item.own_markers = [mark for mark in item.own_markers if mark.name != "ci"]
+            item.add_marker(pytest.mark.regression)
 
 
 @pytest_asyncio.fixture(scope="package", loop_scope="session")
@@ -73,7 +81,6 @@ async def tab(open_tab):
 @pytest.fixture(scope="package")
 def cluster(tmp_path_factory):
     """Three nodes for all tests: a test that kills one starts it again."""
-    settings = ["offsets.topic.num.partitions=1", "broker.session.timeout.ms=3000", "broker.heartbeat.interval.ms=500"]
-    made = Cluster(tmp_path_factory.mktemp("console"), 3, settings)
+    made = Cluster(tmp_path_factory.mktemp("console"), 3, SETTINGS)
     yield made
     made.close()

@@ -29,6 +29,12 @@ def write(cluster, topic, *records):
     assert answer.json()["failures"] == []
 
 
+def stored(cluster, topic, place):
+    """The bytes of each "key" or "value" in the first partition."""
+    records = cluster[1].ask(f"{TOPICS}/{topic}/partitions/0/records?offset=0&format=binary")["records"]
+    return [base64.b64decode(record[place]["data"]) for record in records]
+
+
 def address(cluster, topic="", query="", node=1):
     return f"http://127.0.0.1:{cluster[node].port}/console" + (f"/messages?topic={topic}{query}" if topic else "")
 

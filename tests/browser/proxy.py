@@ -16,8 +16,11 @@ def passed_on(headers):
 
 
 @contextlib.asynccontextmanager
-async def proxy_of(port):
-    """Yields its address with the path, and a list of the paths that it was asked for outside of that."""
+async def proxy_of(port, *, is_stalled=lambda request: False):
+    """Yields its address with the path, and a list of the paths that it was asked for outside of that.
+
+    While `is_stalled(request)`, it keeps that response open and forwards nothing of it.
+    """
     outside = []
 
     async def forward(request):
@@ -31,7 +34,8 @@ async def proxy_of(port):
             with contextlib.suppress(ConnectionError):
                 await response.prepare(request)
                 async for piece in answer.content.iter_any():
-                    await response.write(piece)
+                    if not is_stalled(request):
+                        await response.write(piece)
             return response
 
     app = web.Application()
