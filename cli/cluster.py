@@ -52,6 +52,8 @@ def upgrade() -> None:
     previous release can't read the new metadata. Clients notice nothing, unless this command warns that nodes will
     refuse their tokens, or new groups, transactional ids or schedules, or that their files have different defaults.
     It also lists the queues without workers, whose unfinished jobs the default retention will no longer delete.
+
+    A terminal asks first, and a script needs -y.
     """
     invocation = current()
     client = HttpClient.of(invocation)

@@ -191,6 +191,8 @@ def abort(*, name: str | None, partition: str | None, producer_id: int | None) -
     The first form aborts an ongoing transaction in all its partitions, as its timeout would. The second form is for an
     orphan: a transaction that is open in a partition although no coordinator knows it. `kraft transaction list
     --hanging` shows orphans. The second form is refused if a coordinator knows the transaction or does not respond.
+
+    A terminal asks first, and a script needs -y.
     """  # noqa: D301 - click's mark for "keep these lines"
     if name is not None and partition is None and producer_id is None:
         _abort_by_id(current(), name)

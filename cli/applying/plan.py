@@ -1,6 +1,6 @@
 """A plan: the steps that make a cluster match the files, and the differences that no step removes."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import NamedTuple
@@ -8,7 +8,7 @@ from typing import NamedTuple
 from cli.applying.places import Problems
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.login import Login
-from cli.client.questions import Changes, read_consequences
+from cli.client.questions import Changes, gist, read_consequences
 from cli.terminal.failure import ExitCode
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count
@@ -33,10 +33,11 @@ class Step:
     facts: Mapping[str, object] = field(default_factory=dict)
     """What `title` and `lines` say, for JSON."""
     changes: Changes = field(default=(), compare=False)
-    """The requests that `run` sends, from which `judged` learns the next two fields."""
+    """The requests that `run` sends, from which `judged` learns the next three fields."""
     is_destructive: bool = False
+    gists: Sequence[Hashable] = ()
     warnings: Sequence[str] = field(default=(), compare=False)
-    """They are not compared, because their counts change with each record that is written."""
+    """The `gists` are compared in their place, because their counts change with each record that is written."""
     needs: Sequence[Right] = ()
     """The permissions that the step needs on topics, groups or the cluster's settings."""
     run: Callable[[], object] = field(compare=False)
@@ -57,6 +58,7 @@ def judged(client: HttpClient, steps: Sequence[Step]) -> list[Step]:
         replace(
             step,
             is_destructive=any(consequence["is_destructive"] for consequence in found),
+            gists=list(map(gist, found)),
             warnings=[*(consequence["sentence"] for consequence in found), *step.warnings],
         )
         for step, found in zip(steps, of_steps, strict=True)

@@ -6,7 +6,8 @@
 """
 
 import json
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from http import HTTPStatus
 from typing import Any, Final, TypeVar, cast
 
@@ -76,18 +77,22 @@ def _ask(
     while True:
         current().confirm(heading + _text(shown, ending, "\n"))
         present = read_consequences(client, changes)
-        if not present or list(map(_gist, present)) == list(map(_gist, shown)):
+        if Counter(map(gist, present)) <= Counter(map(gist, shown)):
             return
         click.echo("That has changed meanwhile, so nothing was done yet.", err=True)
         shown = present
 
 
-def _gist(consequence: Consequence) -> object:
-    """Return what stays the same while clients write and work, since the counts of a busy topic never stand still."""
+def gist(consequence: Consequence) -> Hashable:
+    """Return what stays the same while clients write and work, since the counts of a busy topic never stand still.
+
+    A yes to losing nothing is no yes to losing something, so the gist says which counts are 0, and which are unknown.
+    """
     counts = consequence["counts"]
     if not counts:
         return consequence["sentence"]
-    return consequence["kind"], consequence["needs_confirmation"], counts.keys(), counts.get("dead_letters")
+    amounts = frozenset((name, None if number is None else number > 0) for name, number in counts.items())
+    return consequence["kind"], consequence["needs_confirmation"], amounts, counts.get("dead_letters")
 
 
 def _text(found: Sequence[Consequence], ending: Sequence[str], separator: str) -> str:

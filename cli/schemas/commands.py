@@ -292,7 +292,10 @@ def compatibility(*, subject: str | None, level: str | None) -> None:
     help="Delete the schemas permanently. Records that were written with them can't be decoded any more.",
 )
 def delete(*, subject: str, version: str | None, permanent: bool) -> None:
-    """Delete SUBJECT, or one VERSION of it. Without --permanent, records that were written with it stay readable."""
+    """Delete SUBJECT, or one VERSION of it. Without --permanent, records that were written with it stay readable.
+
+    A terminal asks first, and a script needs -y.
+    """
     invocation = current()
     client = HttpClient.of(current())
     if version is None:

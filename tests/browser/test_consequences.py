@@ -1,4 +1,4 @@
-"""The dialog of a setting shows the node's sentences, for each effect that a topic's or a queue's setting declares."""
+"""The dialog of a setting shows the node's sentences, for the settings of topics, queues and nodes."""
 
 from contextlib import closing
 
@@ -11,6 +11,9 @@ from tests.browser.messages_page import address
 from tests.faults.harness.cluster import Cluster
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
+
+NEED_OTHER_CLUSTER = {"controller.quorum.wanted.voters", "log.dir.shared.percent"}
+"""Their examples have no effect on one node with the default values."""
 
 
 @pytest.fixture(scope="module")
@@ -25,11 +28,14 @@ async def test_a_settings_dialog_asks_with_the_nodes_sentences_and_sends_nothing
     dialog = tab.get_by_role("dialog")
     for setting in SETTINGS:
         if setting.kind == "topic":
-            await tab.goto(f"{address(node)}/console/topics?topic={setting.owner}&show=settings")
+            await tab.goto(f"{address(node)}/topics?topic={setting.owner}&show=settings")
         elif setting.owner == QUEUE:
-            await tab.goto(f"{address(node)}/console/queues?queue={QUEUE}&show=settings")
+            await tab.goto(f"{address(node)}/queues?queue={QUEUE}&show=settings")
+        elif setting.kind == "broker" and setting.name not in NEED_OTHER_CLUSTER:
+            await tab.goto(f"{address(node)}/nodes?node=1")
         else:
             continue
+        await tab.get_by_label("Search settings").fill(setting.name)
         await button(tab, f"Change {setting.name}").click()
         value = dialog.get_by_label("Value")
         if setting.value is None:

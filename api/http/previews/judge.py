@@ -47,6 +47,7 @@ async def judge(node: Node, proposals: Iterable[Proposal], known: Iterable[Conse
         for consequence in found:
             first = merged.setdefault(consequence.sentence, structs.replace(consequence, change_indexes=[]))
             first.change_indexes += consequence.change_indexes
+            first.is_destructive |= consequence.is_destructive
             await pace.pause_if_due()
     for consequence in merged.values():
         consequence.change_indexes = sorted(set(consequence.change_indexes))

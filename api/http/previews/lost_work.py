@@ -90,8 +90,8 @@ def _consequences(usage: Usage, shortenings: Sequence[Shortening], spared_id: st
     if len(named) < len(losses):
         yield loss_now("A queue that you may not describe is affected.", unfinished_jobs=None)
     if shortenings and not usage.is_complete:
-        sentence = "Could not count the unfinished jobs of all queues, because some did not respond in time."
-        yield loss_now(sentence, unfinished_jobs=None)
+        reason = "a node runs the previous release" if usage.has_older_node else "some did not respond in time"
+        yield loss_now(f"Could not count the unfinished jobs of all queues, because {reason}.", unfinished_jobs=None)
     unread = (each.topic for each in shortenings if usage.is_complete and not usage.job_queues(each.topic))
     for topic in [topic for topic in unread if topic.configs.get(RETENTION_JOBS) == "true"][:NAMED_MAX]:
         subject = f"Topic {topic.name}" if may_describe_topic(topic.name) else "A topic that you may not describe"
@@ -103,7 +103,9 @@ def _losses(usage: Usage, shortenings: Sequence[Shortening]) -> dict[str, _Queue
     by_id = {each.topic.topic_id: each for each in shortenings}
     readers = {queue.group_id: queue for each in shortenings for queue in usage.job_queues(each.topic)}
     losses = {}
+    started = {}
     for group_id, queue in readers.items():
+        started[group_id] = {(progress.topic_id, progress.partition) for progress in queue.partitions}
         loss = losses[group_id] = _QueueLoss()
         for progress in queue.partitions:
             shortening = by_id.get(progress.topic_id)
@@ -115,6 +117,12 @@ def _losses(usage: Usage, shortenings: Sequence[Shortening]) -> dict[str, _Queue
                 loss.letters_count += progress.dead_count
             loss.is_hidden |= not may_describe_topic(shortening.topic.name)
     for shortening in shortenings:
+        # A queue has no progress in a new partition until the leader has chosen its start, but jobs may wait there.
+        losing = [(shortening.topic.topic_id, index) for index, start in shortening.starts.items() if start.offset]
+        for queue in usage.job_queues(shortening.topic):
+            if not started[queue.group_id].issuperset(losing):
+                losses[queue.group_id].is_known = False
+                losses[queue.group_id].is_hidden |= not may_describe_topic(shortening.topic.name)
         for queue in usage.letter_queues(shortening.topic):
             loss = losses.setdefault(queue.group_id, _QueueLoss())
             loss.letters_count = queue.dead_count

@@ -86,10 +86,10 @@ async def judge_emptyings(node: Node, proposals: Sequence[Emptying]) -> list[Con
     for topic in topics:
         offsets = dict.fromkeys(range(len(topic.partitions)), NewStart().offset)
         is_deleted = topic.topic_id in deleted_ids
-        if is_deleted and usage.job_queues(topic):  # its dead letters wait even if it has no record left
-            shortenings.append(Shortening(topic, dict.fromkeys(offsets, NewStart()), deletes_topic=True))
-        else:
-            shortenings.append(_shortening(topic, bounds, offsets, deletes_topic=is_deleted))
+        shortening = _shortening(topic, bounds, offsets, deletes_topic=is_deleted)
+        if is_deleted and usage.job_queues(topic):  # the dead letters of a partition wait even if it has no record left
+            shortening = shortening._replace(starts={**dict.fromkeys(offsets, NewStart(0)), **shortening.starts})
+        shortenings.append(shortening)
         known_count, unknown_count = _records_before(topic, bounds, offsets)
         records_count += known_count
         silent_count += unknown_count

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from api.http.previews.lost_work import confirmed
 from api.http.previews.record_rules import caused_by
-from api.http.previews.usage import Usage, may_describe_group, read_usage
+from api.http.previews.usage import Usage, may_describe_group, may_describe_topic, read_usage
 from api.http.routing.consequences import BrokerSettings, Consequence, GroupSettings
 from broker.configuration.broker_configs import describe_setting
 from broker.groups.share.settings import safe_presets, values_in_force
@@ -108,7 +108,8 @@ def _of_group(node: Node, usage: Usage, proposal: GroupSettings) -> Iterator[Con
                 letters = "unknown number of waiting dead letters"
                 yield confirmed(triggered.consequence(subject, {"dead_letters": None}, letters=letters))
         elif triggered.effect.needs is Needs.LETTER_TOPIC:
-            topic = node.image.topic(new[name])
+            # A client that may name the topic may also describe it. Any other must not learn that it exists.
+            topic = node.image.topic(new[name]) if may_describe_topic(new[name]) else None
             if topic is not None and ignores_queues(topic_values(node, topic.configs, node.topic_defaults)):
                 yield triggered.consequence(subject, keep_letters=keep_letters_advice(topic.name))
         else:

@@ -174,13 +174,17 @@ def _consequences(case: _Case, finding: _Finding, facts: _Facts) -> Iterator[Con
             yield from _named_queue_losses(facts, topics[0], triggered.change.new[RETENTION_QUEUE])
         case Needs.REMOTE_JOBS:
             yield triggered.consequence(subject)
-            starts = dict.fromkeys(range(len(topics[0].partitions)), NewStart(keeps_some=True))
-            yield from lost_work(facts.usage, [Shortening(topics[0], starts)])
+            yield from lost_work(facts.usage, [_all_at_risk(topics[0])])
         case _ if case.topic_name is None and "{keep_letters}" in triggered.effect.sentence:
             for name in [topic.name for topic in topics if may_describe_topic(topic.name)][:NAMED_MAX]:
                 yield _plain(triggered, name, f"topic {name}")
         case _:
             yield _plain(triggered, case.topic_name or "", subject)
+
+
+def _all_at_risk(topic: Topic) -> Shortening:
+    """Return the shortening of a topic that may lose any of its records."""
+    return Shortening(topic, dict.fromkeys(range(len(topic.partitions)), NewStart(keeps_some=True)))
 
 
 def _plain(triggered: Triggered, topic_name: str, subject: str) -> Consequence:
@@ -206,8 +210,10 @@ def _work_text(usage: Usage, topics: Sequence[Topic], *, has_jobs: bool) -> str:
 
 def _named_queue_losses(facts: _Facts, topic: Topic, group_id: str) -> Iterator[Consequence]:
     queue = facts.usage.queues.get(group_id)
-    if not may_describe_group(group_id):
-        yield loss_later(f"You may not describe queue {group_id}, so its finished jobs are not counted.", records=None)
+    if not (may_describe_group(group_id) and may_describe_topic(topic.name)):
+        hidden = f"topic {topic.name}" if may_describe_group(group_id) else f"queue {group_id}"
+        yield loss_later(f"You may not describe {hidden}, so its finished jobs are not counted.", records=None)
+        yield from lost_work(facts.usage, [_all_at_risk(topic)], spared_id=group_id)
         return
     if queue is None and facts.usage.knows(group_id):
         yield loss_later(

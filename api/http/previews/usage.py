@@ -47,6 +47,8 @@ class Usage:
     def __init__(self, node: Node) -> None:
         self.is_complete = False
         """Whether all coordinators have responded."""
+        self.has_older_node = False
+        """Whether a coordinator was not asked, because its release lacks the call."""
         self.queues: dict[str, ReadingQueue] = {}
         self.groups: dict[str, ReadingGroup] = {}
         self._node = node
@@ -89,6 +91,7 @@ class Usage:
             await pace.pause_if_due()
 
     async def _ask_all(self, call: ListReaders, responses: dict[int, Readers]) -> bool:
+        """Ask each coordinator once. Return whether all have responded that can."""
         node = self._node
         image = node.image
         if (topic := image.topic(OFFSETS_TOPIC)) is None:
@@ -100,12 +103,13 @@ class Usage:
                 responses[broker_id] = await node.calls.call(broker_id, call)
 
         indexes = range(len(topic.partitions))
-        leaders = filter(None, (image.leader_of(topic, index) for index in indexes))
-        able_ids = {leader.broker_id for leader in leaders if leader.metadata_version_max >= features.LISTED_READERS}
-        await gather(map(ask, sorted(able_ids)))
+        leaders = {index: leader for index in indexes if (leader := image.leader_of(topic, index)) is not None}
+        older = {index for index, leader in leaders.items() if leader.metadata_version_max < features.LISTED_READERS}
+        self.has_older_node = bool(older)
+        await gather(map(ask, sorted({leader.broker_id for index, leader in leaders.items() if index not in older})))
         answered = {index for response in responses.values() for index in response.coordinated}
         self.is_complete = answered.issuperset(indexes)
-        return self.is_complete
+        return (answered | older).issuperset(indexes)
 
 
 async def read_usage(node: Node, topics: Iterable[Topic] = (), group_ids: Iterable[str] = ()) -> Usage:

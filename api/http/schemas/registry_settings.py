@@ -3,7 +3,7 @@
 This module also has the routes with which clients ask about the registry itself, such as its id and version.
 """
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from enum import StrEnum
 from typing import Final, TypeVar
 
@@ -136,7 +136,18 @@ def _scope_of(proposed: ProposedRequest) -> str:
 
 async def _level_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
     body = await proposed.body(LevelUpdate)
-    if (body.compatibility or body.compatibility_level or "").upper() == "NONE":
+    for consequence in _of_level(proposed, body.compatibility or body.compatibility_level):
+        yield consequence
+
+
+async def _level_reset_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    _, default = await ask(proposed.request, calls.GetSubjectSettings(GLOBAL))
+    for consequence in _of_level(proposed, default.level):
+        yield consequence
+
+
+def _of_level(proposed: ProposedRequest, level: str | None) -> Iterator[Consequence]:
+    if (level or "").upper() == "NONE":
         sentence = f"Any schema can then be added to {_scope_of(proposed)}, even one that breaks its consumers."
         yield protection_ends(sentence, is_destructive=False)
 
@@ -202,7 +213,18 @@ async def _set_normalize(request: web.Request, subject: str, *, normalize: bool 
 
 
 async def _mode_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
-    if ((await proposed.body(ModeUpdate)).mode or "").upper() in ("READONLY", "IMPORT"):
+    for consequence in _of_mode(proposed, (await proposed.body(ModeUpdate)).mode):
+        yield consequence
+
+
+async def _mode_reset_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    _, default = await ask(proposed.request, calls.GetSubjectSettings(GLOBAL))
+    for consequence in _of_mode(proposed, default.mode):
+        yield consequence
+
+
+def _of_mode(proposed: ProposedRequest, mode: str | None) -> Iterator[Consequence]:
+    if (mode or "").upper() in ("READONLY", "IMPORT"):
         yield clients_stop(f"Producers can no longer add schemas to {_scope_of(proposed)}.", is_destructive=False)
 
 
@@ -253,7 +275,9 @@ async def delete_default_level(request: web.Request) -> CurrentLevel:
     return await _delete_level(request)
 
 
-@registry_route("DELETE", "/config/{subject}", "deleteSubjectConfig", needs=ALTER_SUBJECT, consequences=NO_CONSEQUENCES)
+@registry_route(
+    "DELETE", "/config/{subject}", "deleteSubjectConfig", needs=ALTER_SUBJECT, consequences=_level_reset_consequences
+)
 async def delete_subject_level(request: web.Request) -> CurrentLevel:
     """Reset a subject's compatibility level to the default."""
     return await _delete_level(request)
@@ -278,7 +302,9 @@ async def delete_default_mode(request: web.Request) -> CurrentMode:
     return await _delete_mode(request)
 
 
-@registry_route("DELETE", "/mode/{subject}", "deleteSubjectMode", needs=ALTER_SUBJECT, consequences=NO_CONSEQUENCES)
+@registry_route(
+    "DELETE", "/mode/{subject}", "deleteSubjectMode", needs=ALTER_SUBJECT, consequences=_mode_reset_consequences
+)
 async def delete_subject_mode(request: web.Request) -> CurrentMode:
     """Reset a subject's mode to the default."""
     return await _delete_mode(request)

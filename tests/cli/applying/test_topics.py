@@ -160,6 +160,24 @@ async def test_a_yes_applies_only_the_plan_that_was_shown(real, monkeypatch):
     assert real.settings("t") == {"segment.ms": "3600000"}
 
 
+async def test_a_yes_does_not_count_for_a_queue_that_has_begun_to_use_the_topic_since(real, monkeypatch):
+    await real.do("topic create t")
+    questions = []
+
+    def confirm(question, **_):
+        questions.append(question)
+        with click.Context(click.Command("other")):
+            seek = ["group", "seek", "mails", "--to", "start", "-t", "t", "--queue"]
+            assert run(["-b", real.cluster.url(""), "-y", *seek]) == 0
+        return len(questions) == 1
+
+    monkeypatch.setattr(Invocation, "may_prompt", True)
+    monkeypatch.setattr(click, "confirm", confirm)
+    assert (await real.apply("[topics.t]\nretention.ms = '1h'")).code == 1
+    assert ["jobs of queue mails" in question for question in questions] == [False, True]
+    assert real.settings("t") == {}
+
+
 async def test_many_topics_are_planned_as_few_are(real):
     text = "".join(f"[topics.t{number}]\nsegment.ms = {number + 1}\n" for number in range(60))
     assert (await real.apply(text)).code == 0

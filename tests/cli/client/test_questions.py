@@ -72,6 +72,12 @@ def test_an_answer_counts_while_counts_move_but_not_for_a_new_consequence(asking
     assert asking([RECORDS], [consequence("6 records go.", records=6)], typed="y\nn\n")[0]
     continues, said = asking([RECORDS], [RECORDS, JOBS], typed="y\nn\n")
     assert (continues, said.count("[y/N]"), "2 jobs go." in said) == (False, 2, True)
+    assert asking([RECORDS, JOBS], [RECORDS], typed="y\nn\n")[0]
+
+
+def test_a_yes_to_losing_no_records_counts_neither_for_some_nor_for_an_unknown_number(asking):
+    for later in (RECORDS, consequence("Records may go.", records=None)):
+        assert not asking([consequence("No records go.", records=0)], [later], typed="y\nn\n")[0]
 
 
 def test_many_changes_are_sent_in_parts_and_keep_their_indexes(away, cluster, monkeypatch):

@@ -18,7 +18,7 @@ Answer = tuple[int, Any]
 Rule = Callable[[str, str], Answer | str | None]
 
 
-def consequence(sentence: str, *, needs_confirmation: bool = False, **counts: int) -> dict[str, Any]:
+def consequence(sentence: str, *, needs_confirmation: bool = False, **counts: int | None) -> dict[str, Any]:
     flags = {"is_destructive": True, "needs_confirmation": needs_confirmation}
     return {"kind": "loss_now", "sentence": sentence, "counts": counts, "change_indexes": [0], **flags}
 

@@ -4,6 +4,8 @@ from random import Random
 
 import pytest
 
+from metadata import features
+from metadata.image import LATEST_METADATA_VERSION
 from tests.simulation.queues.sites import scenario
 
 C = "/v3/clusters/-"
@@ -129,3 +131,32 @@ async def test_a_script_needs_yes_while_an_outage_hides_the_queues(site):
     await site.wait(15)
     refused = await site.cluster.kraft("topic", "delete", "jobs", says_yes=False)
     assert (refused.exit_code, "Could not count the unfinished jobs" in refused.stderr) == (1, True), refused
+
+
+@scenario()
+async def test_jobs_in_a_partition_where_the_queue_has_not_started_count_as_unknown(site):
+    await site.run("topic create jobs -p 1")
+    await site.run("group seek mails --to start -t jobs --queue")
+    await site.run("topic add-partitions jobs -p 2")
+    deletion = {"changes": [{"method": "DELETE", "path": f"{C}/topics/jobs"}]}
+    found = (await site.must("POST", "/changes:preview", deletion))["consequences"]
+    assert [each["counts"] for each in found] == [{"records": 0}]
+    await site.must("POST", "/topics/jobs/partitions/1/records", {"value": {"type": "STRING", "data": "job"}})
+    for command in ("topic trim jobs -o end", "topic delete jobs"):
+        refused = await site.cluster.kraft(*command.split(), says_yes=False)
+        assert (refused.exit_code, "mails will lose an unknown number" in refused.stderr) == (1, True), refused
+
+
+def test_a_coordinator_of_the_previous_release_makes_the_jobs_unknown_at_once(monkeypatch):
+    async def play(site):
+        await site.create("jobs", 2, "-c retention.ms=-1")
+        await site.run("group seek mails --to start -t jobs --queue")
+        monkeypatch.setattr(features, "LISTED_READERS", LATEST_METADATA_VERSION + 1)
+        began_s = site.cluster.loop.time()
+        deletion = {"changes": [{"method": "DELETE", "path": f"{C}/topics/jobs"}]}
+        _, jobs = (await site.must("POST", "/changes:preview", deletion))["consequences"]
+        assert site.cluster.loop.time() - began_s < 1
+        assert (jobs["counts"], jobs["needs_confirmation"]) == ({"unfinished_jobs": None}, True)
+        assert "runs the previous release" in jobs["sentence"]
+
+    scenario()(play)()

@@ -32,11 +32,13 @@ export async function judge(read, changes) {
 export const sentencesOf = (consequences) => consequences.map(({ sentence }) => sentence);
 export const isDestructive = (consequences) => consequences.some((consequence) => consequence.is_destructive);
 
-/** What stays the same in a list of consequences while only its counts move. */
-export const gistOf = (consequences) =>
-  JSON.stringify(
-    consequences.map(({ kind, needs_confirmation, counts }) => [kind, needs_confirmation, counts.dead_letters]),
-  );
+/** What stays the same in a list of consequences while only its counts move, without becoming 0 or unknown. */
+export const gistOf = (consequences) => JSON.stringify(consequences.map(gistOfOne));
+
+function gistOfOne({ kind, sentence, needs_confirmation, counts }) {
+  const amounts = Object.entries(counts).map(([name, number]) => [name, number === null ? null : number > 0]);
+  return amounts.length === 0 ? sentence : [kind, needs_confirmation, amounts, counts.dead_letters];
+}
 
 export function sentenceList(sentences) {
   const paragraphs = sentences.map((sentence) => [element("p", {}, sentence), " "]);

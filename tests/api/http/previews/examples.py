@@ -126,14 +126,14 @@ class Request(NamedTuple):
         return {"method": method, "path": path[1:] if path.startswith("//") else C + path, "body": self.body or {}}
 
 
-def _acl(principal, operation, permission, resource_type="TOPIC", name="jobs"):
+def acl(principal, operation, permission, resource_type="TOPIC", name="jobs"):
     resource = {"resource_type": resource_type, "resource_name": name, "pattern_type": "LITERAL"}
     return resource | {"principal": f"User:{principal}", "host": "*", "operation": operation, "permission": permission}
 
 
-ALICE_READS = _acl("alice", "READ", "ALLOW")
-ADMIN_ALTERS = _acl("alice", "ALTER", "ALLOW", "CLUSTER", "kafka-cluster")
-HIDING_DENY = _acl("alice", "DESCRIBE", "DENY", "CLUSTER", "kafka-cluster")
+ALICE_READS = acl("alice", "READ", "ALLOW")
+ADMIN_ALTERS = acl("alice", "ALTER", "ALLOW", "CLUSTER", "kafka-cluster")
+HIDING_DENY = acl("alice", "DESCRIBE", "DENY", "CLUSTER", "kafka-cluster")
 _PARTITION = {"topic_name": "jobs", "partition_id": 0}
 _SKIP = {"offsets": [_PARTITION | {"offset": 3, "skipped_count": 3, "replayed_count": 0, "dead_count": 0}]}
 _REPLAY = {"offsets": [_PARTITION | {"offset": 0, "skipped_count": 0, "replayed_count": 1}]}
@@ -230,10 +230,10 @@ REQUESTS = {name: Request(*row) for name, row in {
     ),
     "updateKraftAccessControl": ("PUT /access-control", {"control": "off"}, "may do everything", "acl enforce off"),
     "createKafkaAcls": (
-        "POST /acls", _acl("alice", "READ", "DENY"), "restricts `alice may read topic jobs`",
+        "POST /acls", acl("alice", "READ", "DENY"), "restricts `alice may read topic jobs`",
         "acl grant alice read jobs --deny",
     ),
-    "batchCreateKafkaAcls": ("POST /acls:batch", {"data": [_acl("*", "ALL", "DENY")]}, "A new deny restricts"),
+    "batchCreateKafkaAcls": ("POST /acls:batch", {"data": [acl("*", "ALL", "DENY")]}, "A new deny restricts"),
     "deleteKafkaAcls": (
         f"DELETE /acls?{_ALICE_ACLS}", None, "A permission of alice ends", "acl revoke alice read jobs",
         "[users.alice]\nallow = []",
@@ -252,6 +252,11 @@ REQUESTS = {name: Request(*row) for name, row in {
     "updateSubjectConfig": ("PUT //config/jobs-value", {"compatibility": "none"}, "added to subject jobs-value"),
     "updateGlobalMode": ("PUT //mode", {"mode": "READONLY"}, "can no longer add schemas"),
     "updateSubjectMode": ("PUT //mode/jobs-value", {"mode": "IMPORT"}, "can no longer add schemas"),
+    "deleteSubjectConfig": (
+        "DELETE //config/jobs-value", None, "added to subject jobs-value",
+        "schema compatibility jobs-value --set default",
+    ),
+    "deleteSubjectMode": ("DELETE //mode/jobs-value", None, "can no longer add schemas to subject jobs-value"),
     "deleteSubjectVersion": ("DELETE //subjects/jobs-value/versions/1?permanent=true", None, "can't be decoded"),
     "deleteSubject": ("DELETE //subjects/jobs-value", None, "Its records stay readable", "schema delete jobs-value"),
     "abortKraftHangingTransaction": (

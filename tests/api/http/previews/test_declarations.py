@@ -19,11 +19,11 @@ from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation
 from metadata.broker_settings import DYNAMIC_SETTINGS
 from metadata.consequences import Needs
-from metadata.group_configs import GROUP_CONFIGS
+from metadata.group_configs import DEAD_LETTER_TOPIC, GROUP_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS, ConfigType, TopicConfig
 from tests.api.http.harness.logins import basic
 from tests.api.http.previews import examples
-from tests.api.http.previews.examples import REQUESTS, SETTINGS, C
+from tests.api.http.previews.examples import REQUESTS, SETTINGS, C, Setting
 from tests.cli.applying.harness.applied_cluster import applied_cluster
 from tests.waiting import until
 
@@ -83,6 +83,9 @@ async def prepare(real):
     ):
         await real.http(method, C + path, body)
     await real.http("POST", "/subjects/jobs-value/versions", {"schema": '"string"'})
+    for scope, level, mode in (("/jobs-value", "FULL", "READWRITE"), ("", "NONE", "READONLY")):
+        await real.http("PUT", f"/config{scope}", {"compatibility": level})
+        await real.http("PUT", f"/mode{scope}", {"mode": mode})
     await until(lambda: len({node.image.applied_index for node in real.cluster.running_nodes}) == 1)
 
 
@@ -162,6 +165,17 @@ async def test_a_client_learns_only_what_it_may_describe_and_what_it_would_hide_
         assert (await as_alice({"method": "DELETE", "path": f"{C}/{path}"}))[0] == 403
     _, preview = await as_alice({"method": "POST", "path": f"{C}/acls", "body": examples.HIDING_DENY})
     assert "you can't list the ACLs" in preview["consequences"][-1]["sentence"]
+
+    grants = [("TOPIC", "waiting", "ALTER_CONFIGS"), ("GROUP", "billing", "ALL"), ("GROUP", "ordered", "ALL")]
+    acls = [examples.acl("alice", operation, "ALLOW", kind, name) for kind, name, operation in grants]
+    await real.http("POST", f"{C}/acls:batch", {"data": acls})
+    await real.http("POST", f"{C}/topics/waiting/records", {"value": {"type": "STRING", "data": "job"}})
+    await real.do("group seek ordered --to end -t waiting --queue")
+    _, preview = await as_alice(Setting("topic", "waiting", "retention.queue", "ordered", "").change())
+    counts = [each["counts"] for each in preview["consequences"] if each["counts"]]
+    assert counts == [{"records": None}, {"unfinished_jobs": None}], preview
+    _, preview = await as_alice(Setting("group", "billing", DEAD_LETTER_TOPIC, "dlq.compacted", "").change())
+    assert preview == {"consequences": [], "invalid": []}
 
 
 @pytest.mark.long
