@@ -23,6 +23,7 @@ class AcquireBudget:
         "is_busy",
         "is_plain",
         "last_delivery_waits",
+        "lock_number",
         "must_run_alone",
         "records",
         "renews_first",
@@ -51,6 +52,8 @@ class AcquireBudget:
         self.is_busy = is_busy
         self.renews_first = False
         """Whether the worker renews the lock of each job before it begins the job."""
+        self.lock_number: int | None = None
+        """The number that the worker has chosen for its locks, if any."""
         self.has_records = False
         self.must_run_alone = False
         """Whether the answer has a record that must run alone, which is then its only record."""

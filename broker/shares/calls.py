@@ -227,6 +227,8 @@ class AcquireJobs(BrokerCall[Acquisition], frozen=True, array_like=True):
     worker: WorkerName | None = None
     renews_first: bool = False
     """Whether the worker renews each lock before it begins the job."""
+    request_id: int | None = None
+    """The number that the locks get, so that `GiveBackRequests` finds them (metadata version 16)."""
 
 
 class Settlement(NamedTuple):
@@ -274,6 +276,17 @@ class GiveBackJobs(BrokerCall[None], frozen=True, array_like=True):
     group_id: str
     partition: SharedPartition
     lock_id: tuple[int, int]
+
+
+class GiveBackRequests(BrokerCall[None], frozen=True, array_like=True):
+    """Ask a leader to undo the acquires with these ids, whose responses were lost (metadata version 16).
+
+    The answer comes when that is stored. The call is refused if it has failed for any of the partitions.
+    """
+
+    group_id: str
+    partitions: list[SharedPartition]
+    request_ids: list[int]
 
 
 class AppendDeadLetters(BrokerCall[None], frozen=True, array_like=True):

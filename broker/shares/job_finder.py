@@ -73,7 +73,7 @@ class JobFinder:
         core = self.core
         end_offset = self.log.end_offset
         reads_max = self._begin(wall_ms)
-        lock = core.new_lock(member_id, lock_ms, renews_first=budget.renews_first)
+        lock = core.new_lock(member_id, lock_ms, renews_first=budget.renews_first, number=budget.lock_number)
         spans: list[Span] = []
         parts: dict[JobBatch, list[tuple[int, int]]] = {}
         while (

@@ -145,9 +145,12 @@ class SharePartition(OffsetRuns):
 
     # ---- giving records out
 
-    def new_lock(self, member_id: str | None, duration_ms: int, *, renews_first: bool = False) -> Lock:
+    def new_lock(
+        self, member_id: str | None, duration_ms: int, *, renews_first: bool = False, number: int | None = None
+    ) -> Lock:
+        """Return a lock with the next number, or with a worker's random `number`, which is far above all of those."""
         self._lock_number += 1
-        return Lock(self.epoch, self._lock_number, member_id, duration_ms, renews_first)
+        return Lock(self.epoch, number or self._lock_number, member_id, duration_ms, renews_first)
 
     def next_span(self) -> Span | None:
         """Return the lowest range of offsets that may be acquired, whether or not the log has them yet.

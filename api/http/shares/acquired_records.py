@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from api.http.reads.batch_records import CREATE_TIME, LOG_APPEND_TIME, TimestampType
 from api.http.reads.record_rendering import (
@@ -20,6 +20,7 @@ from api.http.reads.record_rendering import (
     FormatMismatchError,
     as_auto,
 )
+from api.http.shares.acknowledge import AcknowledgeResponse
 from api.http.shares.receipts import ReceiptLock, receipt_prefix
 from broker.shares.calls import AcquiredJobs
 from broker.shares.job_batch import JobBatch
@@ -67,6 +68,8 @@ class AcquiredRecords(Struct, forbid_unknown_fields=True):
     """How much of an acknowledgement's `traceback` the dead letters of these records would keep. If 0, send none."""
     unreadable: list[UnreadableJob]
     """The jobs that the node rejects in the worker's place, because their records can't be read. Log them."""
+    acknowledged: AcknowledgeResponse | UnsetType = UNSET
+    """With `accept` or `request_id`, the outcomes of the accepts and of the renewals that the node has made."""
 
 
 def acquired_records(

@@ -24,8 +24,9 @@ from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.routing.paths import topic_by_name_soon
 from api.http.routing.route import SecondCopy
-from api.http.shares.acquire import ENLISTING_S, TOPICS_MAX
+from api.http.shares.acquire import ENLISTING_S
 from api.http.shares.enlistment import check_group_type, enlist, make_dead_letter_topic
+from api.http.shares.lost_requests import TOPICS_MAX
 from broker.errors import OutcomeUnknownError
 from metadata.access.acls import Operation, ResourceType
 from metadata.bounds import MAX_CONFIGS

@@ -44,7 +44,9 @@ SLOW_ANSWER_S: Final = 15.0
 LAST_VERDICTS_S: Final = 30.0
 """The longest time for which a stopping worker keeps trying to send its last verdicts."""
 ACCEPT_WAIT_S: Final = 0.05
-"""The longest time for which an accept waits to share a request with the first renewals of the next jobs."""
+"""The longest time for which an accept waits to share a request with the next jobs."""
+ATTEMPT_S_MIN: Final = 1.0
+ATTEMPT_S_MAX: Final = 5.0
 
 
 class _Failure(Struct, gc=False):
@@ -53,11 +55,21 @@ class _Failure(Struct, gc=False):
     message: str
 
 
+class _Success(Struct, gc=False):
+    receipt: str
+
+
 class _Acknowledged(Struct):
     """The part of an answer that the worker needs. Parsing the successes too would take longer than a short job."""
 
     failures: list[_Failure]
     cancelled: list[str] = []
+
+
+class AcknowledgedInAcquire(_Acknowledged, kw_only=True):
+    """In the answer to an acquire, only the successes show which locks the node has renewed."""
+
+    successes: list[_Success]
 
 
 _decode_acknowledged: Final = msgspec.json.Decoder(_Acknowledged).decode
@@ -86,6 +98,11 @@ class HeldJob(Struct, eq=False):
         return self.verdict is None and self.started_s is not None
 
 
+def attempt_s_for(jobs: list[HeldJob]) -> float:
+    """Return how long a request about these jobs may take, so that a second attempt comes before their locks expire."""
+    return min(max(min(map(_lock_s_of, jobs)) / 3, ATTEMPT_S_MIN), ATTEMPT_S_MAX)
+
+
 class JobLocks:
     """The jobs that one worker holds. Any thread may add a job, or give a job its verdict."""
 
@@ -98,7 +115,7 @@ class JobLocks:
         on_failure: Callable[[BaseException], None],
         outlasts_outages: bool = False,
     ) -> None:
-        """`start_jobs` is called before each request, with the jobs that have neither been started nor a verdict.
+        """`start_jobs` gets the jobs that have neither been started nor a verdict, in one thread at a time.
 
         With `outlasts_outages`, a lock is lost only when the cluster says so, however long no node has responded.
         """
@@ -117,6 +134,7 @@ class JobLocks:
         self._on_failure = on_failure
         self._outlasts_outages = outlasts_outages
         self._mutex = new_mutex()
+        self._starting = new_mutex()
         self._jobs: dict[str, HeldJob] = {}
         self._has_news = session.runtime.signal()
         self._asleep_until_s = math.inf
@@ -146,6 +164,32 @@ class JobLocks:
             self._jobs.update({held.receipt: held for held in jobs})
         self.wake()
 
+    def replace(
+        self, accepted: list[HeldJob], jobs: list[HeldJob], outcomes: AcknowledgedInAcquire, began_s: float
+    ) -> None:
+        """Note the outcomes of an acquire that has accepted jobs, and hold and start the jobs that it has returned.
+
+        `began_s` is the time at which the request was sent. `run` is woken only if it has something to do.
+        """
+        renewed = {outcome.receipt for outcome in outcomes.successes}
+        renewed.update(outcome.receipt for outcome in outcomes.failures)
+        named = [held for held in jobs if held.receipt in renewed]
+        for held in named:
+            held.job.is_cancelled = held.receipt in outcomes.cancelled
+        self._note_outcomes(accepted + named, {held.receipt for held in named}, outcomes, began_s)
+        with self._mutex:
+            self._jobs.update({held.receipt: held for held in jobs})
+        self._start_waiting(jobs)
+        if outcomes.failures or any(held.renewal_due_s < self._asleep_until_s for held in jobs):
+            self.wake()
+
+    def _start_waiting(self, jobs: list[HeldJob]) -> bool:
+        """Pass the jobs that wait for their start to `start_jobs`, and return whether there were any."""
+        with self._starting:
+            waiting = [held for held in jobs if held.started_s is None and held.verdict is None]
+            self._start_jobs(waiting)
+        return bool(waiting)
+
     def settle(self, held: HeldJob, verdict: JobOutcome, now_s: float) -> None:
         """Have the verdict sent. The job's lock is renewed until then."""
         held.verdict_due_s = now_s + (ACCEPT_WAIT_S if verdict is ACCEPT else 0.0)
@@ -174,8 +218,7 @@ class JobLocks:
             now_s = monotonic()
             if is_closed and not jobs:
                 break
-            waiting = [held for held in jobs if held.started_s is None and held.verdict is None]
-            self._start_jobs(waiting)
+            has_waiting = self._start_waiting(jobs)
             if is_closed and not any(held.is_running for held in jobs):
                 give_up_s = min(give_up_s, now_s + min(LAST_VERDICTS_S, self._session.timeout_s))
             else:
@@ -193,8 +236,9 @@ class JobLocks:
             if due_s <= monotonic():
                 await self._acknowledge(usual)
             else:
-                # After a start the sleep is short, so that the end of a short job need not wake this loop.
-                due_s = min(due_s, now_s + ACCEPT_WAIT_S) if waiting and self.expects_jobs else due_s
+                # While jobs start or end, the sleep is short, so that the end of a short job need not wake this loop.
+                if self.expects_jobs and (has_waiting or any(held.verdict for held in usual)):
+                    due_s = min(due_s, now_s + ACCEPT_WAIT_S)
                 has_troubles = len(usual) < len(jobs) and any(held.is_troubled for held in jobs)
                 self._asleep_until_s = min(due_s, give_up_s, now_s + (PAUSE_S if has_troubles else SLOW_ANSWER_S))
                 await self._has_news.wait(self._asleep_until_s - monotonic())
@@ -235,19 +279,23 @@ class JobLocks:
         request, named = _next_request(jobs, began_s)
         if not named:
             return
-        attempt_s = min(max(min(map(_lock_s_of, named)) / 3, 1.0), 5.0)
         call = CALLS.acknowledge_share_group_records(self._group, request)
         try:
-            answer = await self._session.request(call, retry=False, patient=False, timeout_s=attempt_s)
+            answer = await self._session.request(call, retry=False, patient=False, timeout_s=attempt_s_for(named))
             acknowledged = _decode_acknowledged(answer.body)
         except Exception as error:  # noqa: BLE001 - the worker raises it, unless it may pass
             await self._on_failed_request(error, named)
             return
         self.note_success()
+        self._note_outcomes(named, set(request["renew"]), acknowledged, began_s)
+
+    def _note_outcomes(
+        self, named: list[HeldJob], renewed: set[str], acknowledged: _Acknowledged, began_s: float
+    ) -> None:
+        """Note the outcome for each job that a request has named. `renewed` has the receipts of its renewals."""
         failures = {failure.receipt: failure for failure in acknowledged.failures}
         for receipt in acknowledged.cancelled:  # before the renewal is noted, which lets the job start
             self._on_cancelled(receipt)
-        renewed = set(request["renew"])
         settled = []
         for held in named:
             failure = failures.get(held.receipt)

@@ -19,7 +19,7 @@ from functools import partial
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from scripts.bench.clients import commands, reads, tables, writes
+from scripts.bench.clients import commands, jobs, reads, tables, writes
 from scripts.bench.clients.stage import Sides, Stage, staged
 from scripts.bench.lines import Cost
 from scripts.bench.report import bound, parser, show
@@ -64,7 +64,10 @@ ROWS: Final = (
     Row("async send x64 p12", AIOKAFKA, writes.async_send, (12, 12_000), 2),
     Row("async send x64 p100", AIOKAFKA, writes.async_send, (100, 6000), 2),
     Row("atomic keyed p30", CONFLUENT, writes.atomic, (30, 50, 200)),
-    Row("enqueue", DRAMATIQ, writes.enqueue, (2000,)),
+    Row("enqueue", DRAMATIQ, jobs.enqueue, (2000,)),
+    Row("work 1 slot", DRAMATIQ, jobs.work, (1, 1000), 2.3),
+    Row("async work 1 slot", DRAMATIQ, partial(jobs.work, is_async=True), (1, 1000), 2.3),
+    Row("work 32 slots", DRAMATIQ, jobs.work, (32, 5000)),
     Row("consume each p12", CONFLUENT, reads.consume, (12, 300_000), 2.7),
     Row("consume batches 2KB p100", CONFLUENT, reads.consume_batches, (100, 40_000, 2000)),
     Row("consume headers p30", CONFLUENT, partial(reads.consume_with_headers, headers=HEADERS), (30, 100_000)),

@@ -4,19 +4,16 @@ import asyncio
 import io
 import json
 import queue
-import socket
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import fastavro
 from aiokafka import AIOKafkaProducer
 
 from kraft_log import AsyncClient, Message
-from kraft_log.tasks import Queue
-from scripts.bench.clients.stage import Headers, Pair, Sides, Stage, check_count, pairs_of, produce_all, unique_name
-from scripts.bench.peers.processes import running, wait_for_port
+from scripts.bench.clients.stage import Headers, Pair, Sides, Stage, pairs_of, produce_all, unique_name
 from scripts.bench.peers.pump import TIMEOUT_S, fail
 
 COROUTINES: Final = 64
@@ -181,39 +178,3 @@ def async_send(stage: Stage, partitions: int, count: int) -> Sides:
             await side(producer.send_and_wait)
 
     return Sides(lambda: asyncio.run(own()), lambda: asyncio.run(peer()))
-
-
-def enqueue(stage: Stage, count: int) -> Sides:
-    """The peer's server is a Redis that fsyncs each write."""
-    import dramatiq  # type: ignore[import-not-found]  # optional  # noqa: PLC0415 - only this row needs it
-    import dramatiq.brokers.redis  # type: ignore[import-not-found]  # optional  # noqa: PLC0415 - as above
-
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port = listener.getsockname()[1]
-    durability = ["--appendonly", "yes", "--appendfsync", "always", "--save", ""]
-    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), *durability]
-    redis = stage.of_row.enter_context(running(command, stage.directory))
-    wait_for_port(port, redis, stage.directory)
-    broker = dramatiq.brokers.redis.RedisBroker(host="127.0.0.1", port=port)
-
-    def mail(to: str, number: int) -> None:
-        """Do nothing, because no worker runs."""
-
-    task: Any = Queue("mails", client=stage.client).task(name="mail")(mail)
-    actor = dramatiq.actor(mail, broker=broker)
-
-    def own() -> None:
-        task.enqueue("ann@example.com", 0)
-        with stage.timed_write("mails", count):
-            for number in range(count):
-                task.enqueue("ann@example.com", number)
-
-    def peer() -> None:
-        actor.send("ann@example.com", 0)
-        before = broker.client.llen("dramatiq:default")
-        with stage.timed([redis.pid]):
-            for number in range(count):
-                actor.send("ann@example.com", number)
-        check_count(broker.client.llen("dramatiq:default") - before, count)
-
-    return Sides(own, peer)

@@ -180,15 +180,6 @@ def test_a_thread_learns_of_its_time_limit_and_fails_although_it_returns(kraft_c
     assert letter["reason"] == "it ran longer than the time limit of 0.1 s"
 
 
-@pytest.mark.sampled(1)
-def test_with_a_backlog_the_renewal_before_a_job_costs_no_request(connect, proxy, topic, monkeypatch):
-    monkeypatch.setattr(job_locks, "ACCEPT_WAIT_S", 60)  # a slow machine must not change the count
-    kraft = connect(proxy.address)
-    kraft.send_many(topic, range(20))
-    kraft.work(topic, lambda job: None, group=topic, drain=True)
-    assert sum("acknowledge" in request for request in proxy.requests) == 21
-
-
 def test_a_job_that_arrives_after_the_stop_loses_no_delivery(kraft_client, topic, monkeypatch):
     add, stop, jobs = JobLocks.add, threading.Event(), []
     monkeypatch.setattr(JobLocks, "add", lambda locks, new: (new and stop.set(), add(locks, new)))
