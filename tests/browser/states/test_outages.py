@@ -144,9 +144,9 @@ async def test_cells_with_a_request_of_their_own_say_that_it_failed_and_resume(t
         outage = await Outage().begin(tab, re.compile(failing))
         await tab.goto(f"{address(cluster)}/{page}")
         row = tab.get_by_role("row").filter(has_text=name)
-        await expect(row).to_contain_text("not read")
+        await expect(row).to_contain_text("unknown")
         outage.is_over = True
-        await expect(row).not_to_contain_text("not read")
+        await expect(row).not_to_contain_text("unknown")
         await expect(row).to_contain_text(re.compile(content), use_inner_text=True)
 
 

@@ -8,7 +8,7 @@ const KEPT_MAX = 2000;
 
 /** What stands for a value whose request has failed. It differs from "–", which says that there is no value. */
 const unreadCell = (error) =>
-  element("span", { class: "muted", title: error.message }, error.status === 403 ? "hidden" : "not read");
+  element("span", { class: "muted", title: error.message }, error.status === 403 ? "hidden" : "unknown");
 
 /**
  * `read(keys)` returns a value, or a promise of one, for each of at most `together` keys. Returns
