@@ -70,7 +70,8 @@ async def open_tab(window):
     yield open_one
     for page in opened:
         await page.close()
-    assert problems == []
+    # Firefox reports a refusal as an error even if a script handles it, as when a page behind a proxy probes a node.
+    assert [problem for problem in problems if not problem.startswith("The Same Origin Policy")] == []
 
 
 @pytest_asyncio.fixture(loop_scope="session")
