@@ -9,7 +9,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Final
 from uuid import UUID
 
 from broker.access.audit import REQUESTER
@@ -34,6 +34,7 @@ from broker.groups.share.group import ShareGroup
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import NOT_COPIED, NOT_STARTED, SET_HERE, Opened, SharedPartition, ShareState
 from broker.now_or_later import NowOrLater, result_of, then
+from broker.shares.admin.unread_topics import UnreadTopics
 from broker.shares.admin.unwritten_letters import (
     LETTERS_POLL_S,
     LETTERS_WAIT_S,
@@ -55,6 +56,7 @@ from broker.shares.calls import (
     WorkerName,
 )
 from broker.shares.context import ShareContext
+from broker.shares.partition_view import PartitionView
 from broker.shares.rate_limit import PORTION_MS, PermitBucket
 from broker.steps import Pace
 from metadata.requests import AlterConfigsRequest, ConfigChange
@@ -70,32 +72,6 @@ FORMER_SEGMENT_BYTES: Final = str(100 * 2**20)
 """The size that earlier releases gave the segments of the offsets topic."""
 
 
-class PartitionView(NamedTuple):
-    """The coordinator's view of a share group in one partition: the stored state, and the leader's latest progress."""
-
-    partition: SharedPartition
-    state: ShareState
-    progress: ShareProgress | None
-    """The progress that the partition's leader has reported, or None if it was not asked or did not answer."""
-
-    @property
-    def named(self) -> TopicPartition:
-        return TopicPartition(self.state.topic_name, self.partition.partition)
-
-    @property
-    def end_offset(self) -> int | None:
-        return None if self.progress is None else self.progress.end_offset
-
-    @property
-    def is_started(self) -> bool:
-        return self.start_offset != NOT_STARTED
-
-    @property
-    def start_offset(self) -> int:
-        """The first unfinished offset; -1 before the group has started here."""
-        return self.state.start_offset if self.progress is None else self.progress.start_offset
-
-
 Change = Callable[[ShareCoordinator, Now], Result]
 
 
@@ -109,6 +85,7 @@ class ShareCoordinatorDriver:
         self.watched: list[tuple[GroupShard, ShareGroup, list[PartitionView]]] = []
         """Each share group with the views of its partitions, as of the last round of `watch`. The metrics read it."""
         self.lost_letters = LostLetters()
+        self.unread_topics = UnreadTopics()
         self._context = context
         self._groups = context.groups
         self._starting: set[str] = set()
@@ -543,6 +520,9 @@ class ShareCoordinatorDriver:
         self.watched = [(shard, group, own) for (shard, group), own in zip(groups, views, strict=True)]
         for _, group, own in self.watched:
             await _note_progress(group, own, pace)
+        node = self._context.node
+        queues = ((group, own) for _, group, own in self.watched)
+        await self.unread_topics.observe(queues, node.image, node.clock.monotonic_ms())
         if groups:
             await self._shorten_segments()
 

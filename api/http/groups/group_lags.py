@@ -37,7 +37,7 @@ from broker.steps import Pace, gather, keep, sort
 from metadata.access.acls import ResourceType
 
 if TYPE_CHECKING:
-    from broker.shares.coordinator_driver import PartitionView
+    from broker.shares.partition_view import PartitionView
 
 
 class ConsumerLagData(Resource, tag="KafkaConsumerLag"):

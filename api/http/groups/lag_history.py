@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from broker.groups.group import Group
     from broker.groups.lag.standstill import Standstill
     from broker.groups.offsets import TopicPartition
-    from broker.shares.coordinator_driver import PartitionView
+    from broker.shares.partition_view import PartitionView
 
 PERIOD_MS: Final = 30_000
 SERIES_MAX: Final = 2_000

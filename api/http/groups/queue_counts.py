@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from api.http.routing.context import Context
-    from broker.shares.coordinator_driver import PartitionView
+    from broker.shares.partition_view import PartitionView
 
 
 class QueueCounts(Answer):

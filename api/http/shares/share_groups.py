@@ -25,8 +25,10 @@ from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
 from broker.groups.group import GroupType
 from broker.groups.share.settings import values_in_force
-from broker.shares.coordinator_driver import PartitionView
+from broker.shares.admin.unread_topics import find_unread_topics
 from broker.shares.http_workers import WORKERS_MAX
+from broker.shares.partition_view import PartitionView
+from broker.steps import Pace
 from metadata.access.acls import Operation
 from metadata.group_configs import is_ordered
 from metadata.image import Image
@@ -109,6 +111,8 @@ class ShareGroupData(ShareGroupEntry, tag="KraftShareGroup"):
     """The settings that apply to the group."""
     http_workers: list[HttpWorkerData]
     """Up to 200 HTTP workers that hold locks or have asked for records in the last 30 s. They are not members."""
+    unread_topics: list[str]
+    """The topics with waiting jobs to which no member is subscribed, and for which no HTTP worker has asked lately."""
     unanswered: list[str]
     """The partitions whose leader has not responded, such as `orders-2`."""
     partitions: list[SharePartitionData]
@@ -172,6 +176,7 @@ async def get_share_group(received: GroupRequest) -> ListReply[ShareGroupData]:
             node.image.group_configs.get(group_id, {}), group.presets, node.groups.settings, node.image
         ),
         http_workers=_http_workers(views),
+        unread_topics=await find_unread_topics(group.members.topics, views, Pace()),
         unanswered=[partition_name(*view.named) for view in views if view.is_started and view.progress is None],
         partitions=[],
     )

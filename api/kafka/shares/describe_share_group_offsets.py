@@ -33,7 +33,7 @@ from wire.messages.headers import RequestHeader
 from wire.schema import NO_UUID
 
 if TYPE_CHECKING:
-    from broker.shares.coordinator_driver import PartitionView
+    from broker.shares.partition_view import PartitionView
 
 UNKNOWN: Final = -1
 

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from broker.groups.group import Group
     from broker.groups.shard import GroupShard
     from broker.groups.share.group import ShareGroup
-    from broker.shares.coordinator_driver import PartitionView, ShareCoordinatorDriver
+    from broker.shares.coordinator_driver import ShareCoordinatorDriver
+    from broker.shares.partition_view import PartitionView
 
 LEADERS_S: Final = 2.0
 """How long a coordinator waits for the leaders. After that it responds with the stored states alone."""

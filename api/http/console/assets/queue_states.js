@@ -10,6 +10,7 @@ import { createTable } from "./table.js";
 
 const QUEUES_AT_ONCE = 4;
 const FRESH_MS = 5000;
+const NAMED_MAX = 5;
 
 /** Rates are shown for a minute, because a rare failure is less than 0.1 a second. */
 export const perMinute = (perSecond) => (typeof perSecond === "number" ? 60 * perSecond : null);
@@ -18,12 +19,17 @@ export const perMinute = (perSecond) => (typeof perSecond === "number" ? 60 * pe
 export function reasonsToWait(queue) {
   const full = queue.partitions.filter((one) => one.is_full && one.waiting_count > one.blocked_count);
   const limit = queue.settings["share.rate.limit"];
+  const unread = queue.workers_count === 0 ? [] : (queue.unread_topics ?? []); // an older coordinator names none
+  const unreadText =
+    unread.length > NAMED_MAX ? `${unread[0]} and ${unread.length - 1} more topics` : unread.join(", ");
   const isStuck = (one) => one.delayed_count + one.dying_count > 0;
   const reason = (state, isWarning, text) => ({ state, kind: isWarning ? "warning" : "", text });
   return [
     queue.is_paused && reason("paused", true, "The queue hands out no jobs until it is resumed."),
     queue.lag === null && reason("unknown", true, "The leader of a partition does not respond."),
     queue.workers_count === 0 && reason("no worker", queue.lag !== 0, "Start a worker to run this queue's jobs."),
+    unread.length > 0 &&
+      reason("no worker", true, `No worker asks for the jobs that wait in ${unreadText}. Start one for them.`),
     queue.blocked_count > 0 &&
       reason(
         "blocked",
