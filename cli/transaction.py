@@ -70,7 +70,7 @@ _HANGING_COLUMNS: Final[Columns[HangingTransactionData]] = (
     "--limit", type=click.IntRange(min=1), default=PAGE_MAX, show_default=True, help="List at most this many."
 )
 def list_transactions(*, text: str | None, only_open: bool, hanging: bool, limit: int) -> None:
-    """List all transactional ids, or only the ids that contain TEXT. With -q, print only the ids.
+    """List all transactional ids, or only the ids that contain TEXT, ignoring case. With -q, print only the ids.
 
     If a broker does not respond, the command lists the other brokers' ids and exits with code 5.
     """

@@ -235,11 +235,12 @@ class TransactionSearch:
         return found
 
     def _select(self, transactions: list[Transaction], selection: Selection, found: Findings) -> None:
+        wanted = selection.contains.casefold()
         for transaction in transactions:
             name = transaction.transactional_id
             if (
                 transaction.state in selection.states
-                and selection.contains in name
+                and (not wanted or wanted in name.casefold())
                 and self._may_see(selection.client, name)
             ):
                 found.total_count += 1

@@ -21,7 +21,7 @@ USER_TYPE: Final = "User:"
 SHOWN_MAX: Final = 100
 _TOPIC_CHARACTERS_MAX: Final = 249
 _SUBJECT_CHARACTERS_MAX: Final = 500
-_CHECKED_OPERATIONS: Final[Mapping[ResourceType, tuple[Operation, ...]]] = {
+CHECKED_OPERATIONS: Final[Mapping[ResourceType, tuple[Operation, ...]]] = {
     **OPERATIONS,
     ResourceType.TRANSACTIONAL_ID: (Operation.WRITE, Operation.DESCRIBE),
 }
@@ -163,9 +163,9 @@ def _address_advice(host: str, for_any: str) -> str:
 
 
 def _operation_flaw(operation: Operation, resource_type: ResourceType) -> Flaw | None:
-    checked = _CHECKED_OPERATIONS.get(resource_type)
+    checked = CHECKED_OPERATIONS.get(resource_type)
     if checked is None:
-        types = ", ".join(kind.name for kind in _CHECKED_OPERATIONS)
+        types = ", ".join(kind.name for kind in CHECKED_OPERATIONS)
         return Flaw(f"no request needs a permission on a {resource_type.name}: use one of {types}")
     if operation is Operation.ALL or operation in checked:
         return None

@@ -9,6 +9,7 @@ from tests.browser.messages_page import create, text, write
 from tests.browser.queues import acknowledge, acquire, make_queue, reject
 
 WITHOUT_CHANGE = {
+    "access_changes.js": 2,  # the login, and why there is none
     "record_display.js": 1,  # the choice of columns
     "record_export.js": 1,
     "schedule_changes.js": 1,  # the choice of a topic

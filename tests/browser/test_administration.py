@@ -234,6 +234,8 @@ async def test_each_setting_has_its_meaning_and_its_default(tab, cluster):
 async def test_one_changes_a_setting_of_all_nodes_on_the_page_of_one(tab, cluster):
     await tab.goto(address(cluster, "/console/nodes?node=2"))
     await expect(await row(tab, "Disks", "node-2")).to_contain_text("free")
+    await tab.get_by_placeholder("Search settings").fill("node.id")
+    await expect(tab.get_by_title("edit the node's configuration file").first).to_have_text("read-only")
     await tab.get_by_placeholder("Search settings").fill("log.retention.bytes")
     await button(tab, "Change log.retention.bytes").click()
     await tab.get_by_label("Value").fill("1099511627776")

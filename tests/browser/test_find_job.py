@@ -87,6 +87,40 @@ async def test_a_referenced_job_is_shown_and_cancelled_without_a_dead_letter(tab
     assert (described["lag"], described["cancelled_count"], described["dead_count"]) == (1, 1, 0)
 
 
+async def test_a_followed_schedule_becomes_a_job_or_disappears_without_a_new_search(tab, node, task):
+    def end_delay(job):
+        record = ask(node, "GET", f"/topics/followed/schedules/{job.id}")
+        ask(node, "POST", "/topics/followed/schedules", {"id": job.id, "delay_s": 0, "value": record["value"]})
+
+    running, cancelled = (task.using(delay_s=3600).enqueue() for _ in range(2))
+    found = tab.get_by_role("status", name="Found jobs")
+    await tab.goto(f"{address(node)}/queues?queue=followed")
+    await expect(tab.get_by_role("combobox", name="Topic")).to_contain_text("followed")
+    await finds(tab, running.id, "followed scheduled for")
+    end_delay(running)
+    await expect(found).to_have_text(re.compile("^followed-0 at 0 waiting .*it waits for a free worker"))
+    await finds(tab, cancelled.id, "followed scheduled for")
+    ask(node, "DELETE", f"/topics/followed/schedules/{cancelled.id}")
+    await expect(found).to_contain_text("was cancelled while it was scheduled")
+
+    await finds(tab, task.enqueue().ref, "followed-0 at 1 waiting")
+    for _ in range(2):
+        finish(node, "followed", "accept")
+    await expect(found).to_contain_text("followed-0 at 1 finished")
+
+
+async def test_a_backlog_job_that_the_queue_has_not_reached_is_cancelled(tab, node, task):
+    *_, last = (task.enqueue() for _ in range(3))
+    finish(node, "backlog", "accept")
+    await tab.goto(f"{address(node)}/queues?queue=backlog")
+    await expect(tab.get_by_role("combobox", name="Topic")).to_contain_text("backlog")
+    await finds(tab, last.id, "backlog-0 at 2 waiting")
+    await button(tab.get_by_role("status", name="Found jobs"), "Details").click()
+    await button(tab, "Cancel the job…").click()
+    await button(tab, "Cancel it").click()
+    await expect(tab.get_by_role("status", name="Found jobs")).to_contain_text("backlog-0 at 2 dying")
+
+
 async def test_a_dead_job_is_found_after_its_record_is_gone(tab, node, task):
     dead = task.using(key="zoe").enqueue()
     finish(node, "dead", "reject")

@@ -307,6 +307,13 @@ async def test_a_secure_cluster_takes_the_curl_command_and_asks_before_a_lockout
         await button(tab, "Delete").click()
         await confirm(tab.get_by_role("dialog"), "Delete user", "admin")
         await expect(tab.get_by_label("although it locks me out")).not_to_be_checked()
+        await expect(tab.get_by_role("dialog")).to_contain_text("make this change, or confirm it below")
+
+        for typed in ("/etc/kraft/ca.pem", None):
+            await tab.goto(f"https://localhost:{secure[1].port}/console/docs?operation=listKraftUsers")
+            if typed:
+                await operation.get_by_label("CA").fill(typed)
+            await expect(operation.locator(".command")).to_contain_text("/etc/kraft/ca.pem")
         await window.close()
 
 
@@ -383,3 +390,74 @@ async def test_a_delayed_task_of_celery_is_run_now_by_a_real_worker(tab, node, t
     found = ask(node, "POST", "/topics/shop.celery/partitions/-/records:consume?format=string", {"timestamp": 0})
     (record,) = [record for part in found["partition_data_list"] for record in part["records"]]
     assert json.loads(record["value"]["data"])["headers"]["order"] == 1234567890123456789
+
+
+ERRORS = {
+    "topic": ("topics", "Create topic", {"Name": "wide", "Replicas": "9"}, "Create", "Replicas: 9 is larger than"),
+    "list": ("access", "Add ACL", {"User": "kim,lee", "Name": "t"}, "Add", "that name, tick “Match literally”"),
+    "pattern": ("access", "Add ACL", {"User": "kim", "Name": "*-x"}, "Add", "such as 'pay-*', and * for all names"),
+    "prefix": ("access", "Add ACL", {"User": "kim", "Name": "x**"}, "Add", "for a prefix, write 'x*'"),
+    "default": ("access", "Set quota", {"Name": "*", "Write": "1"}, "Set", "default quota by leaving Name empty"),
+    "quota": ("access", "Set quota", {"Name": "k*", "Write": "1"}, "Set", "tick “Match literally”"),
+}
+
+
+@pytest.mark.parametrize(("page", "opener", "typed", "action", "message"), ERRORS.values(), ids=ERRORS)
+async def test_an_error_names_the_controls_of_its_form(tab, node, page, opener, typed, action, message):
+    ask(node, "PUT", "/access-control", {"control": "off"})
+    await tab.goto(f"{address(node)}/{page}")
+    await button(tab, opener).first.click()
+    dialog = tab.get_by_role("dialog")
+    for label, value in typed.items():
+        await dialog.get_by_label(re.compile(f"^{label}")).fill(value)
+    if opener == "Set quota":
+        await expect(dialog).to_contain_text("1 MB/s")
+    if await button(dialog, action).is_enabled():
+        await button(dialog, action).click()
+    await expect(dialog).to_contain_text(message)
+    await expect(dialog).not_to_contain_text(re.compile(r"--\w|=true|pattern type|\w_\w"))
+
+
+async def test_the_errors_of_a_schedule_name_its_controls_and_a_phone_shows_when_it_is_due(tab, node):
+    create(node, "worded")
+    ask(node, "POST", "/topics/worded/schedules", {"delay_s": 7200, "value": text(f'{{"task":"{"x" * 60}"}}')})
+    await tab.set_viewport_size({"width": 390, "height": 800})
+    await tab.goto(f"{address(node)}/schedules?topic=worded")
+    await expect(tab.get_by_text("x" * 60)).to_be_visible()
+    await expect(tab.get_by_role("gridcell", name=re.compile(r"^in \d"))).to_be_in_viewport(ratio=1)
+    await button(tab, "Schedule a record…").click()
+    dialog = tab.get_by_role("dialog")
+    await dialog.get_by_label("When").select_option("cron")
+    await dialog.get_by_role("textbox", name="Cron line").fill("*/90 * * * *")
+    await expect(dialog).to_contain_text("choose “At an interval”, with 5400s.")
+    await dialog.get_by_label("When").select_option("every")
+    await dialog.get_by_role("textbox", name="Interval").fill("500ms")
+    await dialog.get_by_role("textbox", name="Id").fill("quick")
+    await button(dialog, "Schedule").click()
+    await expect(dialog).to_contain_text("Interval: must be from 1 second")
+
+
+async def test_the_errors_of_a_reset_and_of_a_setting_name_their_controls(tab, node):
+    def commit(offset):
+        offsets = [{"topic_name": "moved", "partition_id": 0, "offset": offset}]
+        ask(node, "POST", "/consumer-groups/moved/offsets:commit", {"offsets": offsets})
+
+    create(node, "moved")
+    write(node, "moved", *[{"value": text("x")}] * 3)
+    commit(2)
+    dialog = tab.get_by_role("dialog")
+    await tab.goto(f"{address(node)}/groups?group=moved")
+    await expect(tab.get_by_role("grid", name="Lag by partition")).to_contain_text("moved")
+    await button(tab, "Reset offsets").click()
+    await dialog.get_by_label("Read again from").select_option("latest")
+    await expect(dialog).to_contain_text("skips up to 1 unread record")
+    commit(0)
+    await confirm(dialog, "Reset offsets", "moved")
+    await expect(dialog).to_contain_text("so that “Skips” would be 3 instead of 1")
+
+    await tab.goto(f"{address(node)}/nodes?node=1")
+    await button(tab, "Change message.max.bytes").click()
+    await dialog.get_by_label("Value").fill("2000000")
+    await dialog.get_by_role("combobox").select_option("Node 1 only")
+    await button(dialog, "Save").click()
+    await expect(dialog).to_contain_text("holds for the whole cluster: choose “All nodes”")

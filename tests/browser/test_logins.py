@@ -1,6 +1,7 @@
 """Logging in with a token, logging out with the browser's history, and users who may see only a part of a page."""
 
 import json
+import re
 import time
 from contextlib import closing
 
@@ -10,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from playwright.async_api import expect
 
 from tests.browser.conftest import CHROMIUM, QUIET
-from tests.browser.controls import ask, button, pasted
+from tests.browser.controls import ask, button, figure, pasted
 from tests.browser.messages_page import address, create, text, write
 from tests.faults.harness.cluster import Cluster
 
@@ -85,11 +86,15 @@ async def test_a_refused_request_hides_only_its_own_part_and_a_new_permission_ne
     await log_in(tab, "bob")
     await expect(tab.get_by_role("grid", name="Nodes")).to_contain_text("node 1")
     await expect(tab.get_by_text("they need DESCRIBE on the cluster")).to_be_visible()
+    await tab.get_by_role("link", name="node 1").click()
+    await expect(figure(tab, "State")).to_have_text("online")
+    await expect(tab.get_by_role("heading", name="Disks")).to_be_hidden()
     allow(node, "bob", "DESCRIBE")
     await tab.get_by_role("link", name="Access").click()
     await expect(tab.get_by_role("alert")).to_contain_text("needs DESCRIBE_CONFIGS")
     await expect(tab.get_by_role("grid", name="Users").get_by_text("alice")).to_be_visible()
     await expect(tab.get_by_role("grid", name="ACLs").get_by_text("bob")).to_be_visible()
+    await expect(tab.get_by_text("Super users are not shown")).to_be_visible()
     await tab.get_by_role("link", name="Overview").click()
     await expect(tab.get_by_text("The cluster is healthy")).to_be_visible()
 
@@ -114,3 +119,86 @@ async def test_the_commands_of_a_user_with_a_token_take_it_from_a_variable_or_a_
         await button(tab, "Export").click()
         await pasted(tab.get_by_role("dialog").locator("pre"), tmp_path, token=token("root"))
         assert "remember" in (tmp_path / "notes.jsonl").read_text()
+
+
+@pytest.fixture(scope="module")
+def open_node(tmp_path_factory):
+    with closing(Cluster(tmp_path_factory.mktemp("open"), 1, ["super.users=User:admin"])) as made:
+        yield made
+
+
+async def test_an_open_cluster_is_secured_from_its_page_and_a_new_password_keeps_the_login(tab, open_node):
+    modes = tab.get_by_role("group", name="Access control")
+    dialog = tab.get_by_role("dialog")
+    await tab.goto(f"{address(open_node)}/access")
+    await expect(tab.get_by_text("Super users, whom no ACL limits: admin")).to_be_visible()
+    await button(tab, "Log in").click()
+    await expect(dialog).to_contain_text("no users yet")
+    await button(dialog, "Close").click()
+    await button(tab, "Create user").click()
+    await dialog.get_by_label("Password").fill("first")
+    await dialog.get_by_label("Name").fill("..")
+    await button(dialog, "Create").click()
+    await expect(dialog.locator("input:invalid")).to_have_value("..")
+    await dialog.get_by_label("Name").fill("admin")
+    await button(dialog, "Create").click()
+    await expect(tab.get_by_role("grid", name="Users")).to_contain_text("admin")
+
+    await button(modes, "On").click()
+    await button(dialog, "Change").click()
+    await expect(dialog.get_by_role("alert")).to_contain_text("(Add ACL: “all” on “cluster”), and log in")
+    await button(dialog, "Cancel").click()
+    await button(tab, "Log in").click()
+    await dialog.get_by_label("User").fill("admin")
+    await dialog.get_by_label("Password").fill("wrong")
+    await button(dialog, "Log in").click()
+    await expect(dialog).to_contain_text("wrong user name or password")
+    await dialog.get_by_label("Password").fill("first")
+    await tab.route("**/v3/clusters/-", lambda route: route.abort(), times=1)
+    await button(dialog, "Log in").click()
+    await expect(dialog).to_contain_text("The connection to the node was lost.")
+    await button(dialog, "Log in").click()
+    await expect(button(tab, "Log in")).to_be_hidden()
+    await button(modes, "On").click()
+    await button(dialog, "Change").click()
+    await expect(button(modes, "On")).to_have_attribute("aria-pressed", "true")
+
+    await tab.get_by_role("grid", name="Users").get_by_role("button", name="password").click()
+    await expect(dialog).to_contain_text("security/admin-password")
+    await dialog.get_by_label("Password").fill("second")
+    await button(dialog, "Set password").click()
+    await expect(tab.get_by_text("admin has a new password.")).to_be_visible()
+    await tab.reload()
+    await expect(tab.get_by_role("grid", name="Users")).to_contain_text("admin")
+    await button(modes, "Off").click()
+    await button(dialog, "Change").click()
+    await expect(button(modes, "Off")).to_have_attribute("aria-pressed", "true")
+
+
+async def test_acls_take_each_operation_are_searched_and_keep_their_buttons_on_a_phone(tab, open_node):
+    ask(open_node, "PUT", "/access-control", {"control": "off"})
+    long_name = "billing-service-of-the-european-warehouse-"
+    acl = {"resource_type": "TOPIC", "pattern_type": "LITERAL", "host": "*", "operation": "READ", "permission": "ALLOW"}
+    acls = [acl | {"principal": f"User:{long_name}{n:03}", "resource_name": f"{long_name}{n:03}"} for n in range(300)]
+    ask(open_node, "POST", "/acls:batch", {"data": acls})
+    dialog = tab.get_by_role("dialog")
+    await tab.set_viewport_size({"width": 390, "height": 800})
+    await tab.goto(f"{address(open_node)}/access")
+    await button(tab, "Add ACL").click()
+    await dialog.get_by_label("User").fill("pauser")
+    await dialog.get_by_role("combobox", name="On", exact=True).select_option("group")
+    await dialog.get_by_label("Operation").select_option("alter configs")
+    await dialog.get_by_label("Name").fill("mails")
+    await button(dialog, "Add").click()
+    listed = tab.get_by_role("grid", name="ACLs").locator("tbody tr:not(.space)")
+    await tab.get_by_label("Search ACLs").fill("ALTER mails")
+    await expect(listed).to_have_text([re.compile("pauser.*group mails.*alter configs")])
+    await tab.get_by_label("Search ACLs").fill("nobody")
+    await expect(tab.get_by_text("No ACL matches.")).to_be_visible()
+    await tab.get_by_label("Search ACLs").fill("warehouse-217")
+    await tab.reload()
+    await expect(tab.get_by_text("1 of 301")).to_be_visible()
+    await listed.scroll_into_view_if_needed()
+    await expect(listed.get_by_title(f"{long_name}217", exact=True).get_by_text("ouse-217")).to_be_in_viewport(ratio=1)
+    await expect(listed.locator("small").get_by_text("ouse-217")).to_be_in_viewport(ratio=1)
+    await expect(button(listed, "Remove")).to_be_in_viewport(ratio=1)

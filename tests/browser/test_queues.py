@@ -251,3 +251,33 @@ async def test_a_task_is_found_by_its_id_as_a_job_and_as_a_schedule(tab, node):
     await tab.goto(f"{address(node)}/queues?queue=find")
     await figure(tab, "Scheduled").get_by_role("link").click()
     await expect(row(tab, "Pending schedules", "retried")).to_contain_text("<i>shop.charge</i>")
+
+
+async def test_a_queue_whose_workers_leave_out_a_topic_is_not_running(tab, node):
+    make_queue(node, "routed", "ab", acquired=0)
+    create(node, "routed.images")
+    write(node, "routed.images", {"value": text("resize")})
+    ask(node, "POST", "/share-groups/routed/offsets:reset", {"topics": ["routed.images"], "to": "earliest"})
+    acquire(node, "routed")
+    await tab.goto(f"{address(node)}/queues?queue=routed")
+    await expect(tab.get_by_text("No worker asks for the jobs that wait in routed.images.")).to_be_visible()
+    await expect(tab.locator("h1 .badge")).to_have_class("badge warning")
+    ask(node, "POST", "/share-groups/routed/records:acquire", {"topics": ["routed.images"], "timeout": 20_000})
+    await expect(tab.locator("h1 .badge")).to_have_text("running")
+
+
+async def test_a_queue_replays_from_a_time_behind_its_first_unfinished_job_when_asked(tab, node):
+    make_queue(node, "replayed", "abc", acquired=0)
+    await tab.goto(f"{address(node)}/queues?queue=replayed&show=settings")
+    await expect(tab.locator("h1 .badge")).to_have_text("no worker")
+    await button(tab, "Reset offsets").click()
+    dialog = tab.get_by_role("dialog")
+    await dialog.get_by_label("Read again from").select_option("timestamp")
+    await dialog.locator("[type=datetime-local]").fill("2200-01-01T00:00")
+    await expect(dialog).to_contain_text("run again only if you tick the box")
+    await dialog.get_by_label("Run all jobs from there on again").check()
+    await expect(dialog).not_to_contain_text("only if you tick the box")
+    async with tab.expect_request("**/offsets:reset") as sent:
+        await confirm(dialog, "Reset offsets", "replayed")
+    assert [(row["offset"], row["is_replay"]) for row in (await sent.value).post_data_json["offsets"]] == [(3, True)]
+    await expect(tab.get_by_text("are reset in 1 partition")).to_be_visible()

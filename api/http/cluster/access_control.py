@@ -8,13 +8,14 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Iterable
 from http import HTTPStatus
-from typing import Final
+from typing import Final, Literal
 
 import msgspec
 from aiohttp import web
 from msgspec import Struct, structs
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER, unreported
+from api.http.access.rights import client_rights
 from api.http.forwarding.forwarder import forwarder_of
 from api.http.forwarding.unanswered import broker_names
 from api.http.protocol.answers import Answer, Resource
@@ -34,6 +35,7 @@ from api.http.routing.route import SecondCopy
 from api.http.topics.partition_states import ASK_TIMEOUT_S
 from broker.access.audit import LISTED_MAX, REQUESTER, Refusal
 from metadata.access.access_state import AccessControl
+from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.image import Broker
 from metadata.requests import SetAccessControlRequest
 from metadata.retention_changes import counted
@@ -54,6 +56,10 @@ class NodeControlData(Answer):
 class AccessControlData(Resource, tag="KraftAccessControl"):
     control: AccessControl
     acls_count: int
+    super_users: list[str] | None
+    """The principals that no ACL limits at the node that responds. Null without `DESCRIBE_CONFIGS` on the cluster."""
+    login_methods: list[Literal["password", "token"]]
+    """What that node accepts in the `Authorization` header. If the list is empty, it ignores the header."""
     refusals: list[Refusal]
     """The requests that nodes have denied recently, or in the mode `report` would have denied. The most frequent first.
     """
@@ -134,12 +140,18 @@ async def _state(request: web.Request, context: Context) -> AccessControlData:
         states = await asyncio.gather(*(_state_of(context, broker) for broker in others))
         found |= {broker.broker_id: state for broker, state in zip(others, states, strict=True)}
     answered_ids = {node_id for node_id, state in found.items() if state.control is not None}
+    login_methods: list[Literal["password", "token"]] = ["password"] if node.image.access.users else []
+    if node.tokens is not None:
+        login_methods.append("token")
+    may_see_settings = client_rights().may(Operation.DESCRIBE_CONFIGS, ResourceType.CLUSTER, CLUSTER_NAME)
     links = Links(request)
     return AccessControlData(
         metadata=links.metadata("/access-control"),
         cluster_id=links.cluster_id,
         control=node.authorizer.control,
         acls_count=len(node.image.access.acls),
+        super_users=sorted(node.authorizer.super_users) if may_see_settings else None,
+        login_methods=login_methods,
         refusals=_merged(state.refusals for state in found.values()),
         is_stored=node.image.access.control is not None,
         nodes=[NodeControlData(broker_id=node_id, control=found[node_id].control) for node_id in sorted(found)],

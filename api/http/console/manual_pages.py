@@ -19,8 +19,10 @@ from aiohttp import web
 
 from api.http.access.needs import NOTHING
 from api.http.console.console_files import MEDIA_TYPES, PAGE_HEADERS, reading_installed_files, redirect_to_manual
+from api.http.protocol.answers import Error
 from api.http.protocol.errors import NOT_FOUND, ApiError
 from api.http.protocol.kept_reply import KeptReply, keep, kept_document, reply_from
+from api.http.protocol.media import JSON
 from api.http.routing.declaration import route
 from runtime.manual import CHANGELOG, MANUAL
 
@@ -71,7 +73,7 @@ _FILES: Final = {media_type.partition(";")[0]: bytes for media_type in SERVED_AS
     "/console/manual/{path:.+}",
     None,
     needs=NOTHING,
-    answers={200: _FILES, 302: None, 304: None},
+    answers={200: _FILES, 302: None, 304: None, 404: {"text/html": bytes, JSON: Error}},
     answer_headers={"Location": "The index of a folder."},
 )
 async def get_manual_file(request: web.Request) -> web.Response:
@@ -82,9 +84,17 @@ async def get_manual_file(request: web.Request) -> web.Response:
             return reply_from(await kept_document(request, MANUAL / name, _sections_reply), request)
         if (index := posixpath.join(name, "README.md")) in _files():
             return redirect_to_manual(request, index)
+        if name not in _files() and "text/html" in request.headers.get("Accept", ""):
+            return _no_page(name)
         if name not in _files():
             raise ApiError(404, NOT_FOUND, f"the manual has no page {name[:64]!r}: open /console/manual/README.md")
         return reply_from(await kept_document(request, _files()[name], partial(_reply, name)), request)
+
+
+def _no_page(name: str) -> web.Response:
+    """Return the 404 for a browser, which has the manual's frame with its search."""
+    page = render(name, "# There is no such page\n\nSearch the manual, or choose **Manual** for its contents.")
+    return web.Response(status=404, body=page.encode(), headers={"Content-Type": SERVED_AS[".md"], **PAGE_HEADERS})
 
 
 @cache

@@ -24,6 +24,8 @@ from api.http.routing.declaration import route
 from api.http.routing.public_url import public_prefix
 from api.http.routing.route import Route, routes_of
 from metadata.access.access_state import AccessControl
+from metadata.access.acls import Operation
+from metadata.access.rule_flaws import CHECKED_OPERATIONS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -70,7 +72,8 @@ def operations(routes: Iterable[Route]) -> str:
     """Return the source of a JavaScript module that maps the name of each operation to its method and path.
 
     The table has only the operations that a script of the console names, because every first visit loads it. Its paths
-    have `-` as the cluster's id, and the prefix `/v3/clusters/-/` is left out.
+    have `-` as the cluster's id, and the prefix `/v3/clusters/-/` is left out. The module also has the operations that
+    an ACL may name, for each type of resource.
     """
     words = {word for script in ASSETS.glob("*.js") for word in re.findall(r"\w+", script.read_text(encoding="utf-8"))}
     table = {
@@ -78,4 +81,6 @@ def operations(routes: Iterable[Route]) -> str:
         for route in routes
         if route.name in words
     }
-    return f"export const OPERATIONS = {msgspec.json.encode(table).decode()};\n"
+    of_acls = {kind.name: [known.name for known in (*own, Operation.ALL)] for kind, own in CHECKED_OPERATIONS.items()}
+    exports = {"OPERATIONS": table, "ACL_OPERATIONS": of_acls}
+    return "".join(f"export const {name} = {msgspec.json.encode(value).decode()};\n" for name, value in exports.items())

@@ -59,7 +59,7 @@ class TransactionQuery(Query):
     state: StateName | None = None
     """List only ids in this state. `open` stands for `Ongoing`, `PrepareCommit` and `PrepareAbort`."""
     contains: str | None = None
-    """Only ids that contain this text."""
+    """Only ids that contain this text, ignoring case."""
     limit: Annotated[int, Meta(ge=1, le=PAGE_MAX)] = PAGE_MAX
     """How many ids a page has at most."""
     after: AnyText | None = None

@@ -4,29 +4,32 @@ import {
   addAcl,
   createUser,
   deleteUser,
+  offerLogin,
   removeAcl,
   removeQuota,
   setControl,
   setPassword,
   setQuota,
 } from "./access_changes.js";
-import { badge, element, pageHead, show } from "./elements.js";
+import { badge, element, pageHead, searchBox, show } from "./elements.js";
 import { keepLoaded } from "./figures.js";
 import { count } from "./format.js";
-import { call } from "./request.js";
-import { limitsText, quotaOwner, resourceText, userText, words } from "./rule_texts.js";
+import { longName } from "./long_names.js";
+import { call, login } from "./request.js";
+import { aclText, limitsText, quotaOwner, resourceText, userText, words } from "./rule_texts.js";
 import { createTable } from "./table.js";
 
 export const title = "Access";
 
 const LOAD_MS = 10_000;
+const DENIED = "Super users are not shown: that needs DESCRIBE_CONFIGS on the cluster.";
 const MEANINGS = {
   off: "Every client may do everything: the ACLs below are not enforced.",
   report: "Every client may do everything. Requests that the ACLs would deny are listed below.",
   on: "Clients may do only what the ACLs below allow.",
 };
 
-export function open(root) {
+export function open(root, route) {
   const modeButtons = Object.keys(MEANINGS).map((mode) => [
     mode,
     button(mode[0].toUpperCase() + mode.slice(1), setControl, mode, ""),
@@ -37,7 +40,10 @@ export function open(root) {
     modeButtons.map(([, made]) => made),
   );
   const meaning = element("span", { class: "muted" });
-  const control = element("div", { class: "toolbar" }, modes, meaning);
+  let loginMethods = [];
+  const loginButton = button("Log in", () => offerLogin(loginMethods), null, "");
+  const superUsers = element("p", { class: "muted", hidden: true });
+  const control = element("div", { class: "toolbar", hidden: true }, modes, meaning, loginButton);
   const refusals = createTable({
     label: "Denied",
     identity: ["principal", "host", "operation", "resource_type", "name"],
@@ -53,7 +59,7 @@ export function open(root) {
     identity: ["user_name"],
     empty: "There are no users",
     columns: [
-      { title: "User", cell: (one) => one.user_name, order: (one) => one.user_name },
+      { title: "User", cell: (one) => longName(one.user_name), order: (one) => one.user_name },
       { title: "Authentication", cell: (one) => one.mechanisms.join(", "), isWide: true },
       {
         title: "",
@@ -72,6 +78,11 @@ export function open(root) {
       { title: "", cell: (one) => button("Remove", removeAcl, one), width: "90px", class: "end" },
     ],
   });
+  for (const table of [refusals, rights]) table.root.classList.add("has-second-lines");
+  const search = searchBox("Search ACLs", route.query.get("search"), showAcls);
+  const found = element("small", { role: "status" });
+  const noMatch = element("p", { class: "muted", hidden: true }, "No ACL matches.");
+  let acls = null;
   const quotas = createTable({
     label: "Quotas",
     identity: ["entity"],
@@ -110,10 +121,39 @@ export function open(root) {
   function showControl(state) {
     for (const [mode, made] of modeButtons) made.ariaPressed = String(mode === state.control);
     show(meaning, MEANINGS[state.control]);
+    const { super_users = [], login_methods = ["password"] } = state; // an older node names neither
+    loginMethods = login_methods;
+    loginButton.hidden = login.get().user !== null;
+    control.hidden = false;
+    show(superUsers, super_users ? `Super users, whom no ACL limits: ${super_users.map(userText).join("; ")}` : DENIED);
+    superUsers.hidden = super_users?.length === 0;
     show(refusedTitle, state.control === "on" ? "Recently denied" : "Would be denied");
     refused.hidden = state.refusals.length === 0;
     refusals.setRows(state.refusals);
   }
+
+  /** Shows the ACLs that have each word of the search, as the table words them or as they are stored. */
+  function showAcls() {
+    route.keep({ search: search.value });
+    if (acls === null) return;
+    const wanted = search.value.toLowerCase().split(/\s+/).filter(Boolean);
+    const rows = acls.filter((acl) => {
+      const text = `${aclText(acl)} ${acl.principal} ${acl.operation} ${acl.permission}`.toLowerCase();
+      return wanted.every((word) => text.includes(word));
+    });
+    show(found, wanted.length > 0 && `${count(rows.length)} of ${count(acls.length)}`);
+    rights.root.hidden = rows.length === 0 && acls.length > 0;
+    noMatch.hidden = !rights.root.hidden;
+    rights.setRows(rows);
+  }
+
+  const aclList = {
+    root: [rights.root, noMatch],
+    setRows(rows) {
+      acls = rows;
+      showAcls();
+    },
+  };
 
   const section = (name, operation, table, ...more) =>
     element(
@@ -125,16 +165,22 @@ export function open(root) {
   show(
     root,
     pageHead(title),
-    loaded("getKraftAccessControl", showControl, control, refused),
+    loaded("getKraftAccessControl", showControl, control, superUsers, refused),
     section("Users", "listKraftUsers", users, button("Create user", createUser, null, "")),
-    section("ACLs", "getKafkaAcls", rights, button("Add ACL", addAcl, null, "")),
+    section("ACLs", "getKafkaAcls", aclList, found, search, button("Add ACL", addAcl, null, "")),
     section("Quotas", "listKraftQuotas", quotas, button("Set quota", setQuota, null, "")),
   );
   return () => parts.forEach((part) => part.end());
 }
 
+/** A phone has no room for the columns On and From, and shows them below the user. */
+const userCell = (rule) => [
+  marked(userText(rule.principal), rule),
+  element("small", { class: "second-line" }, longName(resourceText(rule)), rule.host !== "*" && `from ${rule.host}`),
+];
+
 const rightColumns = [
-  { title: "User", cell: (one) => marked(userText(one.principal), one), order: (one) => one.principal },
+  { title: "User", cell: userCell, order: (one) => one.principal },
   {
     title: "",
     cell: (one) => (one.permission === "DENY" ? badge("may not", "bad") : one.permission ? badge("may", "good") : ""),
@@ -146,11 +192,12 @@ const rightColumns = [
     order: (one) => one.operation,
     width: "min(140px, 20vw)",
   },
-  { title: "On", cell: resourceText, order: resourceText },
-  { title: "From", cell: (one) => (one.host === "*" ? "anywhere" : one.host), width: "140px" },
+  { title: "On", cell: (one) => longName(resourceText(one)), order: resourceText, isWide: true },
+  { title: "From", cell: (one) => (one.host === "*" ? "anywhere" : one.host), width: "140px", isWide: true },
 ];
 
 /** The text, with a mark if the ACL or quota can never apply. */
 function marked(text, rule) {
-  return rule.never_applies ? element("span", { title: rule.never_applies }, `${text} (never applies)`) : text;
+  if (!rule.never_applies) return longName(text);
+  return element("span", { title: `${text}: ${rule.never_applies}` }, `${text} (never applies)`);
 }

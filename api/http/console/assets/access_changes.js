@@ -1,8 +1,8 @@
-// Dialogs that change users, ACLs and quotas.
+// Dialogs that change users, ACLs and quotas, and the login that such a change may need.
 
 import { changeOf } from "./consequences.js";
 import { openForm, Outdated, Question } from "./dialog.js";
-import { element, field, select } from "./elements.js";
+import { element, field, select, withCode } from "./elements.js";
 import {
   checkbox,
   columns,
@@ -13,27 +13,16 @@ import {
   showField,
   textInput,
 } from "./form.js";
-import { call } from "./request.js";
+import { ACL_OPERATIONS } from "../operations.js"; // made by the node
+import { call, login, logIn } from "./request.js";
 import { aclText, limitsText, limitText, quotaOwner, userText, words } from "./rule_texts.js";
 
-const OPERATIONS = {
-  TOPIC: ["READ", "WRITE", "CREATE", "DESCRIBE", "DELETE", "ALTER", "DESCRIBE_CONFIGS", "ALTER_CONFIGS", "ALL"],
-  GROUP: ["READ", "DESCRIBE", "DELETE", "ALL"],
-  CLUSTER: [
-    "DESCRIBE",
-    "ALTER",
-    "CREATE",
-    "DESCRIBE_CONFIGS",
-    "ALTER_CONFIGS",
-    "IDEMPOTENT_WRITE",
-    "CLUSTER_ACTION",
-    "ALL",
-  ],
-  TRANSACTIONAL_ID: ["WRITE", "DESCRIBE", "ALL"],
-};
 const CLUSTER_NAME = "kafka-cluster";
 const MB = 1_000_000;
 const LOCKED_OUT = 40903;
+const ADMIN_FILE =
+  "If `kraft up` has made this cluster, write the new password to `kraft-data/security/admin-password` too. " +
+  "The `kraft` commands on that machine log in with it.";
 const LITERAL = "Match literally, even what looks like a pattern or a list";
 
 const optionsOf = (names) => names.map((name) => [name, words(name)]);
@@ -47,6 +36,21 @@ async function callUnlessLockedOut(operation, parameters, { body, isAccepted }) 
     if (error.body?.error_code !== LOCKED_OUT) throw error;
     throw new Question(error.message, { label: "Do it, although it locks me out" });
   }
+}
+
+/** A login that the cluster does not demand. `methods` are those of `getKraftAccessControl`. */
+export function offerLogin(methods) {
+  if (methods.length === 0)
+    return openForm({ title: "Log in", fields: element("p", {}, "The cluster has no users yet. Create one first.") });
+  const user = textInput({ autocomplete: "username", required: true });
+  const password = element("input", { type: "password", autocomplete: "current-password", required: true });
+  const token = textInput({ oninput: () => (user.required = password.required = !token.value) });
+  return openForm({
+    title: "Log in",
+    action: "Log in",
+    fields: [field("User", user), field("Password", password), methods.includes("token") && field("Or a token", token)],
+    submit: () => logIn({ user: user.value, password: password.value, token: token.value }),
+  });
 }
 
 export function createUser() {
@@ -68,10 +72,13 @@ export function setPassword(user) {
   return openForm({
     title: `New password for ${user}`,
     action: "Set password",
-    fields: field("Password", password),
+    fields: [field("Password", password), user === "admin" && element("p", { class: "muted" }, withCode(ADMIN_FILE))],
     changes: () => [changeOf("updateKraftUserPassword", { user }, { password: "" })],
     async submit() {
+      const isOwn = login.get().user === user && login.get().authorization.startsWith("Basic ");
       await call("updateKraftUserPassword", { user }, { body: { password: password.value } });
+      // The password is changed even if this fails. The next request then brings up the login form.
+      if (isOwn) await logIn({ user, password: password.value }).catch(() => null);
       return `${user} has a new password.`;
     },
   });
@@ -105,15 +112,15 @@ export function addAcl() {
     ],
     "ALLOW",
   );
-  const operation = requiredSelect({}, optionsOf(OPERATIONS.TOPIC), "READ");
-  const kind = select({ onchange: onKind }, optionsOf(Object.keys(OPERATIONS)), "TOPIC");
+  const operation = requiredSelect({}, optionsOf(ACL_OPERATIONS.TOPIC), "READ");
+  const kind = select({ onchange: onKind }, optionsOf(Object.keys(ACL_OPERATIONS)), "TOPIC");
   const name = textInput({ required: true });
   const host = textInput();
   const literal = checkbox();
   const nameField = field("Name", name, "“orders”, “orders-*” for a prefix, “*” for all");
 
   function onKind() {
-    replaceOptions(operation, optionsOf(OPERATIONS[kind.value]));
+    replaceOptions(operation, optionsOf(ACL_OPERATIONS[kind.value]));
     showField(nameField, kind.value !== "CLUSTER");
   }
 

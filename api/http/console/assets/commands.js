@@ -7,9 +7,11 @@ import { login } from "./request.js";
 import { createStore } from "./store.js";
 
 const IS_SECURE = HOME.startsWith("https:");
+const AUTHORITY = `kraft.authority ${HOME}`;
 
 /** The file with the certificate of the cluster's CA, as the user has last typed it. Empty: the command needs none. */
-export const authorityFile = createStore(IS_SECURE ? "ca.pem" : "");
+export const authorityFile = createStore(IS_SECURE ? (localStorage.getItem(AUTHORITY) ?? "ca.pem") : "");
+authorityFile.subscribe((file) => IS_SECURE && localStorage.setItem(AUTHORITY, file));
 
 /** The field that changes `authorityFile`, if the cluster has TLS. It shows the changes by other fields until `signal`. */
 export function authorityField(signal) {

@@ -15,6 +15,7 @@ const DOCUMENT = "/openapi.json";
 
 export function open(root, route) {
   const ending = new AbortController();
+  show(root, pageHead(title), element("p", { class: "muted" }, "Loading the operations…"));
   attempt(root, async () => {
     showOperations(root, route, await readDocument(DOCUMENT, ending.signal), ending.signal);
   });

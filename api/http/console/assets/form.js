@@ -12,10 +12,13 @@ export function textInput(properties = {}) {
 /** The name of something new. With a space at its beginning or end, it would look like another name. */
 export function nameInput(properties = {}) {
   const input = textInput(properties);
-  input.addEventListener("input", () =>
-    input.setCustomValidity(input.value === input.value.trim() ? "" : "Remove the space at the beginning or the end."),
-  );
+  input.addEventListener("input", () => input.setCustomValidity(nameProblem(input.value)));
   return input;
+}
+
+function nameProblem(name) {
+  if (name !== name.trim()) return "Remove the space at the beginning or the end.";
+  return /^\.\.?$/.test(name) ? "Choose another name. A browser could never request or delete this one." : "";
 }
 
 export const checkbox = (properties = {}) => element("input", { type: "checkbox", ...properties });

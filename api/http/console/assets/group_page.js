@@ -39,7 +39,8 @@ export function stateBadge(state, { mayBeStuck = false } = {}) {
 
 /** The buttons that reset a group's offsets and delete it. `topics()` returns the topic of each of its partitions. */
 export function groupActions(group, { topics, noun, text, onReset, onDelete }) {
-  const reset = async () => (await resetOffsets(group, [...new Set(topics())])) && onReset?.();
+  const isQueue = noun === "queue";
+  const reset = async () => (await resetOffsets(group, [...new Set(topics())], { isQueue })) && onReset?.();
   const deletion = {
     title: `Delete ${group}`,
     action: `Delete ${noun}`,

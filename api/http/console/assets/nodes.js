@@ -216,6 +216,8 @@ function openNode(root, route, id) {
     ],
   });
 
+  const disksPane = pane("Disks", disks.root);
+
   async function load(signal) {
     const { quorum, nodes, unanswered } = await readNodes(signal);
     const node = nodes.find((one) => String(one.broker_id) === id);
@@ -246,7 +248,8 @@ function openNode(root, route, id) {
         element("dd", { class: "mono" }, `${at.host}:${at.port}`),
       ]),
     );
-    disks.setRows(quorum && (node.directories ?? []));
+    disks.setRows(node.directories ?? []);
+    disksPane.hidden = !quorum;
     return unanswered.filter((name) => name === CONTROLLER || name === `broker ${id}`);
   }
 
@@ -259,7 +262,7 @@ function openNode(root, route, id) {
     problem,
     figures,
     addresses,
-    pane("Disks", disks.root),
+    disksPane,
     charts.root,
     pane("Settings", settings.root),
   );

@@ -12,7 +12,7 @@ export const RESUME_MS = 3000;
 export const SLOW_MS = 5000;
 
 /**
- * An error, in the API's own words. `again` repeats the read that has failed, and replaces the notice. A button calls
+ * An error. `again` repeats the read that has failed, and replaces the notice. A button calls
  * it, and after a passing error the notice does so by itself, if it is still shown.
  */
 export function errorNotice(error, again) {

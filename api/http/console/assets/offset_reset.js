@@ -3,7 +3,7 @@
 import { changeOf } from "./consequences.js";
 import { openForm } from "./dialog.js";
 import { element, field, select } from "./elements.js";
-import { columns, requiredSelect, showField } from "./form.js";
+import { checkbox, columns, labelled, requiredSelect, showField } from "./form.js";
 import { count, counted, timeOfInput, timeZone } from "./format.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
@@ -17,12 +17,15 @@ const TARGETS = [
   ["offset", "An offset"],
 ];
 const ALL = "";
+const MAY_REPLAY = ["timestamp", "shift", "offset"];
+const NO_REPLAY =
+  "Where a partition has an unfinished job up to this time, its finished jobs run again only if you tick the box.";
 
 /** A queue can run finished jobs again although its first unfinished offset stays. */
 const changes = (row) => row.old_offset !== row.new_offset || row.replayed_count > 0 || row.dead_count > 0;
 
 /** `topics`: those that the group has committed. Returns whether the offsets were reset. */
-export function resetOffsets(group, topics) {
+export function resetOffsets(group, topics, { isQueue }) {
   const topic = select({ oninput: showTarget }, [[ALL, "All topics of the group"], ...topics], ALL);
   const target = requiredSelect({ autofocus: true, oninput: showTarget }, TARGETS);
   const number = (properties) =>
@@ -40,6 +43,8 @@ export function resetOffsets(group, topics) {
   };
   const partition = number({ min: 0, max: 2 ** 31 - 1, required: false, placeholder: "All" });
   const partitionPlace = field("Partition", partition);
+  const replay = checkbox();
+  const replayPlace = labelled(replay, "Run all jobs from there on again, even where an earlier job is unfinished");
   const places = {
     timestamp: field("Time", inputs.timestamp, timeZone.get() ?? "Local time"),
     shift: field("Shift", inputs.shift, "-100 reads the last 100 again"),
@@ -49,6 +54,7 @@ export function resetOffsets(group, topics) {
   function showTarget() {
     for (const [kind, place] of Object.entries(places)) showField(place, kind === target.value);
     showField(partitionPlace, topic.value !== ALL);
+    showField(replayPlace, isQueue && MAY_REPLAY.includes(target.value));
   }
 
   function chosenPartitions() {
@@ -64,12 +70,17 @@ export function resetOffsets(group, topics) {
   }
 
   async function preview(read) {
-    const { data } = await read(OPERATION, { group }, { ...chosenPartitions(), ...destination(), dry_run: true });
+    const is_replay = (replay.checked && !replay.disabled) || undefined;
+    const body = { ...chosenPartitions(), ...destination(), is_replay, dry_run: true };
+    const { data } = await read(OPERATION, { group }, body);
     const moves = data.filter(changes);
-    if (moves.length === 0) return { content: element("p", {}, "Nothing would change."), plan: null };
+    const mayMeanReplay = isQueue && target.value === "timestamp" && data.some((row) => !row.is_replay);
+    const advice = mayMeanReplay && element("p", { class: "muted" }, NO_REPLAY);
+    if (moves.length === 0) return { content: [element("p", {}, "Nothing would change."), advice], plan: null };
     const content = [
       element("p", {}, `${count(moves.length)} of ${counted(data.length, "partition")} would change:`),
       moveTable(moves),
+      advice,
     ];
     return { content, plan: { offsets: moves.map(boundOffset) } };
   }
@@ -80,8 +91,11 @@ export function resetOffsets(group, topics) {
     action: "Reset offsets",
     nameToType: group,
     isWide: true,
-    fields: columns(field("Topic", topic), partitionPlace, field("Read again from", target), Object.values(places)),
-    watched: [topic, partition, target, ...Object.values(inputs)],
+    fields: [
+      columns(field("Topic", topic), partitionPlace, field("Read again from", target), Object.values(places)),
+      replayPlace,
+    ],
+    watched: [topic, partition, target, replay, ...Object.values(inputs)],
     preview,
     changes: (body) => [changeOf(OPERATION, { group }, body)],
     async submit(body) {

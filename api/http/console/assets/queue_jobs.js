@@ -307,6 +307,17 @@ function cancelRef(group, ref) {
   });
 }
 
+const unknownState = (error) => [badge("unknown"), " ", error.message];
+const scheduleState = ({ due }) => [badge("scheduled"), ` for ${zonedTime(Date.parse(due))}`];
+
+/** Returns a found schedule as it is now, or with the `error` of the request, or null if it is no longer pending. */
+function readAgain({ topic_name, id }, signal) {
+  return call("getKraftSchedule", { topic: topic_name, schedule_id: id }, { signal }).then(
+    ({ due }) => ({ topic_name, id, due }),
+    (error) => (error.status === 404 ? null : { topic_name, id, error }),
+  );
+}
+
 function createFinder(group, open) {
   const input = (label, width, more) =>
     element("input", { placeholder: label, "aria-label": label, style: { width, maxWidth: "100%" }, ...more });
@@ -319,22 +330,34 @@ function createFinder(group, open) {
   const outcome = element("div", { class: "troubles", role: "status", "aria-label": "Found jobs" });
   const stateAt = (position, signal) => call("listKraftShareGroupJobs", { group, ...position }, { signal });
   const line = (...parts) => element("div", {}, parts);
+  const showFailure = (signal) => (error) => signal.aborted || show(outcome, errorNotice(error));
   let topics = [];
   let deadLetterTopic = "";
   let search = new AbortController();
-  let found = null; // what `searchJobs` has returned, with the `states` of its jobs and the searched `queue`
+  let found = null; // what `searchJobs` has returned, with the `states` of its jobs, the searched `queue` and the `id`
+  let followedRef = null; // the reference on display, while its job is unfinished and no request for it is under way
 
   /** Lists what has this key. A task that was retried has several records, and perhaps a schedule. */
-  async function findKey(id, signal) {
+  async function findKey(id, queue, signal) {
+    found = null;
     show(outcome, element("small", {}, "Searching…"));
     const onProgress = (name, done, total) =>
       show(
         outcome,
         element("small", {}, `Searching ${name}`, total > 0 && `: ${count(done)} of ${count(total)} records`, "…"),
       );
-    const queue = { group, topics: topic.value ? [topic.value] : topics, deadLetterTopic };
-    found = { ...(await searchJobs(queue, id, { signal, onProgress })), states: [], isLoading: false, queue };
+    found = { ...(await searchJobs(queue, id, { signal, onProgress })), states: [], isLoading: false, queue, id };
     await showFound(found, () => true);
+  }
+
+  /** Brings the result up to date. A schedule that has ended may have become a job, which only a new search finds. */
+  async function refreshFound(result, signal) {
+    result.isLoading = true;
+    const present = await Promise.all(result.schedules.map((schedule) => readAgain(schedule, signal)));
+    if (result !== found) return;
+    if (present.includes(null)) return findKey(result.id, result.queue, signal);
+    result.schedules = present;
+    await showFound(result, (state) => !["finished", "dead"].includes(state));
   }
 
   /** Shows the result, after it has asked for the present state of each job whose last state `mayHaveChanged`. */
@@ -354,32 +377,40 @@ function createFinder(group, open) {
       await showFound(result, () => true);
     });
     const stateText = (state) =>
-      state.error ? [badge("unknown"), " ", state.error.message] : [jobState(state), " ", details.cell(state.jobs[0])];
+      state.error ? unknownState(state.error) : [jobState(state), " ", details.cell(state.jobs[0])];
     const scheduleLink = (one) =>
       element("a", { href: pageAddress("schedules", { topic: one.topic_name, id: one.id }) }, one.topic_name);
     update(
       outcome,
       schedules.map((one) =>
-        line(scheduleLink(one), " ", badge("scheduled"), ` for ${zonedTime(Date.parse(one.due))}`),
+        line(scheduleLink(one), " ", one.error ? unknownState(one.error) : scheduleState(one)),
       ),
       jobs.map((job, at) => line(jobLink(job.topic, job.partition, job.offset), " ", stateText(result.states[at]))),
       hasMore && notice("", "There are more matches than these newest jobs and next schedules."),
       gaps.map((text) => notice("warning", `The search is incomplete in ${text}`)),
       jobs.length + schedules.length + gaps.length === 0 &&
-        notice("", `No job has this id or key. It was not sent to ${searched}, or its record has been deleted.`),
+        notice(
+          "",
+          `No job has this id or key. It was not sent to ${searched}, was cancelled while it was scheduled, or its record has been deleted.`,
+        ),
     );
   }
 
   /** Shows the job that a reference names. It is cancelled by that reference, and so gets no dead letter. */
   async function findRef(ref, signal) {
-    const job = await call("getKraftShareGroupJobState", { group, ref }, { signal });
+    followedRef = null;
+    const job = await call("getKraftShareGroupJobState", { group, ref }, { signal }).catch((error) => {
+      if (!signal.aborted && ![400, 403, 404].includes(error.status)) followedRef = ref;
+      throw error;
+    });
+    if ([...UNFINISHED, "dying"].includes(job.state)) followedRef = ref;
     const facts = [job.delivery_count > 0 && `delivered ${counted(job.delivery_count, "time")}`, job.reason, job.note];
     const onclick = () =>
       cancelRef(group, ref)
         .then(() => findRef(ref, signal))
-        .catch((error) => signal.aborted || show(outcome, errorNotice(error)));
+        .catch(showFailure(signal));
     const canCancel = UNFINISHED.includes(job.state) && !job.is_cancelled;
-    show(
+    update(
       outcome,
       line(
         job.offset === null ? job.topic_name : jobLink(job.topic_name, job.partition_id, job.offset),
@@ -393,7 +424,8 @@ function createFinder(group, open) {
 
   async function find(signal) {
     if (REF.test(key.value.trim())) return findRef(key.value.trim(), signal);
-    if (key.value.trim()) return findKey(key.value.trim(), signal);
+    const queue = { group, topics: topic.value ? [topic.value] : topics, deadLetterTopic };
+    if (key.value.trim()) return findKey(key.value.trim(), queue, signal);
     if (!offset.value) return show(outcome, notice("", "Enter a job's reference, a task's id, a key or an offset."));
     open(
       (await stateAt({ topic: topic.value || null, partition: partition.value || null, offset: offset.value }, signal))
@@ -406,13 +438,16 @@ function createFinder(group, open) {
     search.abort();
     const { signal } = (search = new AbortController());
     found = null;
+    followedRef = null;
     show(outcome);
-    find(signal).catch((error) => signal.aborted || show(outcome, errorNotice(error)));
+    find(signal).catch(showFailure(signal));
   }
 
   function setQueue(queue) {
     deadLetterTopic = queue.settings["errors.deadletterqueue.topic.name"];
-    if (found && !found.isLoading) showFound(found, (state) => !["finished", "dead"].includes(state));
+    const { signal } = search;
+    if (found && !found.isLoading) refreshFound(found, signal).catch(showFailure(signal));
+    if (followedRef) findRef(followedRef, signal).catch(showFailure(signal));
     const names = [...new Set(queue.partitions.map((one) => one.topic_name))];
     if (String(names) === String(topics)) return;
     topics = names;
@@ -448,7 +483,7 @@ export function jobState({ jobs: [job], deliveries_max }) {
     job.dead_letter && `dead letter at offset ${job.dead_letter.offset}`,
     job.worker,
     job.reason,
-    job.note,
+    job.note ?? (job.state === "waiting" && "it waits for a free worker"),
   ];
   return [badge(job.state, KINDS[job.state]), " ", facts.filter(Boolean).join(" · ")];
 }

@@ -2,6 +2,7 @@
 
 import { HOME } from "./addresses.js";
 import { connection, findNode, knowNodes, knownNodes, whenNodeIsLeft } from "./connection.js";
+import { inConsoleWords } from "./error_words.js";
 import { OPERATIONS } from "../operations.js"; // made by the node
 import { createStore } from "./store.js";
 
@@ -18,10 +19,10 @@ const PASSING = [0, 429, 502, 503, 504]; // no node, a busy one, no leader, a pr
 /** `user`: who is logged in, or null. `refusal`: why the page needs a login now, or null. */
 export const login = createStore({ user: null, refusal: null, ...JSON.parse(sessionStorage.getItem(LOGIN)) });
 
-/** What the API answered instead, in its own words; `status` is 0 if no node answered. */
+/** What the API answered instead, in the console's words; `status` is 0 if no node answered. */
 export class RequestError extends Error {
   constructor(status, body) {
-    super(body.message);
+    super(inConsoleWords(body.message ?? ""));
     this.name = "RequestError";
     this.status = status;
     this.body = body;
@@ -217,7 +218,10 @@ export async function logIn({ user, password, token }) {
   const octets = new TextEncoder().encode(`${user}:${password}`);
   const authorization = token ? `Bearer ${token}` : `Basic ${btoa(String.fromCharCode(...octets))}`;
   const node = connection.get().node ?? (await findNode());
-  await checked(await fetchPatiently(node + addressOf("getKafkaCluster"), { headers: loginHeaders(authorization) }));
+  if (node === null) throw new RequestError(0, { message: "No node of the cluster responds." });
+  await fetchPatiently(node + addressOf("getKafkaCluster"), { headers: loginHeaders(authorization) })
+    .then(checked)
+    .catch(failRead);
   keepLogin({ user: token ? "token" : user, refusal: null, authorization, takesTokens: login.get().takesTokens });
 }
 

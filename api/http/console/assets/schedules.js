@@ -6,6 +6,7 @@ import { badge, element, emptyState, field, pageHead, show, trail, withCode } fr
 import { keepLoaded, tiles } from "./figures.js";
 import { bytes, count, counted, duration, zonedTime } from "./format.js";
 import { createLazyCells } from "./lazy_cells.js";
+import { longName } from "./long_names.js";
 import { announce, notice } from "./notices.js";
 import { taskName, textCell } from "./queue_jobs.js";
 import { call } from "./request.js";
@@ -148,13 +149,13 @@ function openTopic(root, topic, openedId) {
     empty: "No pending schedule",
     onOpen: (row) => openSchedule(topic, row, loading.now),
     columns: [
-      { title: "Id", cell: (row) => row.id },
-      { title: "Task", cell: createTaskCells(topic) },
+      { title: "Id", cell: (row) => longName(row.id) },
       {
         title: "Due",
         cell: (row) => (row.obstacle ? badge(distance(row.due), "bad") : distance(row.due)),
         width: "min(130px, 26vw)",
       },
+      { title: "Task", cell: createTaskCells(topic) },
       { title: "Last run", cell: lastRun, isWide: true, width: "130px" },
       { title: "Time", cell: (row) => zonedTime(Date.parse(row.due)), isWide: true, width: "260px" },
       { title: "Repeats", cell: repetition, isWide: true },

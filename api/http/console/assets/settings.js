@@ -100,12 +100,13 @@ export function createNodeSettings(broker_id) {
       "message.max.bytes",
     ],
     isLong: true,
+    readOnlyReason: "To change a read-only setting, edit the node's configuration file, and restart the node.",
     read: async (signal) => (await call("listKafkaBrokerConfigs", { broker_id }, { signal })).data,
   });
 }
 
 /** `scopes`: where a value can be set, the nearest last. `isLong`: all other settings are folded away too. */
-function createSettings({ scopes, common, isLong = false, actions = [], read }) {
+function createSettings({ scopes, common, isLong = false, readOnlyReason = null, actions = [], read }) {
   const ending = new AbortController();
   const place = element("div", { class: "settings" });
   const search = searchBox("Search settings", "", showSections);
@@ -186,12 +187,13 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
       element(
         "td",
         { class: "end" },
-        !one.is_read_only &&
-          element(
-            "button",
-            { type: "button", class: "plain", "aria-label": `Change ${one.name}`, onclick: edit },
-            "Change",
-          ),
+        one.is_read_only
+          ? element("small", { title: readOnlyReason }, "read-only")
+          : element(
+              "button",
+              { type: "button", class: "plain", "aria-label": `Change ${one.name}`, onclick: edit },
+              "Change",
+            ),
       ),
     );
   }
@@ -215,6 +217,7 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
       "div",
       { class: "pane" },
       element("div", { class: "toolbar" }, search, element("div", { class: "actions" }, actions)),
+      readOnlyReason && element("small", {}, readOnlyReason),
       place,
     ),
     end: () => ending.abort(),

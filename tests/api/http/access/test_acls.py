@@ -151,6 +151,19 @@ async def test_a_user_who_switches_access_control_on_can_switch_it_off_again(cli
     assert (await client("PUT", path, {"control": "perhaps"}))[0] == 400
 
 
+async def test_super_users_are_shown_only_to_a_client_that_may_read_the_settings(tmp_path):
+    path = f"{C}/access-control"
+    async with clients(tmp_path, 1, "super.users=User:root;User:ops") as (client,):
+        _, shown = await client("GET", path)
+        assert (shown["super_users"], shown["login_methods"]) == (["User:ops", "User:root"], [])
+        await client("POST", f"{C}/users", {"user_name": "root", "password": "a password"})
+        await client("PUT", path, {"control": "report"})
+        administrator = {"resource_type": "CLUSTER", "resource_name": "kafka-cluster", "operation": "ALTER"}
+        await client("POST", f"{C}/acls", ACL | administrator | {"principal": "User:ANONYMOUS"})
+        _, shown = await client("PUT", path, {"control": "on"})
+        assert (shown["super_users"], shown["login_methods"]) == (None, ["password"])
+
+
 @pytest.mark.ci
 async def test_every_node_shows_the_refusals_of_all(tmp_path):
     async with clients(tmp_path, 3) as (first, second, third):

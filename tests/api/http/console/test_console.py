@@ -48,7 +48,7 @@ def test_every_file_is_named_by_another_one_and_exists():
 async def test_pages_use_operations_that_exist(api):
     """The node makes their table from its routes."""
     table = (await api("GET", "/console/operations.js")).body.decode()
-    known = json.loads(table.removeprefix("export const OPERATIONS = ").removesuffix(";\n"))
+    known = json.loads(table.removeprefix("export const OPERATIONS = ").partition(";\n")[0])
     assert known["getKafkaTopic"] == ["GET", "topics/{topic}"]
     names = {
         name for path in files(".js") for name in re.findall(r'(?:call|stream|addressOf)\(\s*"(\w+)"', path.read_text())

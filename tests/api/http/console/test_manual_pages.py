@@ -45,6 +45,9 @@ async def test_the_links_and_images_of_a_page_work_below_the_path_of_a_proxy(api
 )
 async def test_the_manual_serves_no_other_files(api, name):
     assert (await api("GET", f"/console/manual/{name}")).status == 404
+    for_browser = await api("GET", f"/console/manual/{name}", headers={"Accept": "text/html,*/*;q=0.8"})
+    assert (for_browser.status, for_browser.headers["Content-Type"]) == (404, "text/html; charset=utf-8")
+    assert b"There is no such page" in for_browser.body
 
 
 @pytest.mark.parametrize(

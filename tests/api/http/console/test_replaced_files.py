@@ -24,7 +24,7 @@ async def statuses(api):
 async def test_console_is_refused_while_its_files_are_missing_and_whole_after_their_return(api, assets):
     away = assets.rename(assets.with_name("away"))
     assert await statuses(api) == [503, 503, 503]
-    assert b"being upgraded" in (await api("GET", "/console")).body
+    assert "being upgraded" in (await api("GET", "/console")).body["message"]
     assets.mkdir()
     assert await statuses(api) == [503, 404, 200]
     shutil.copy2(away / "index.html", assets)

@@ -186,7 +186,7 @@ def test_the_document_says_how_clients_log_in():
 async def test_the_console_finds_each_operation_that_it_calls(api):
     answer = await api("GET", "/console/operations.js")
     assert (answer.status, answer.headers["Content-Type"]) == (200, "text/javascript; charset=utf-8")
-    table = json.loads(re.fullmatch(rb"export const OPERATIONS = (.*);\n", answer.body)[1])
+    table = json.loads(re.match(rb"export const OPERATIONS = (.*);\n", answer.body)[1])
     assert table["getKafkaTopic"] == ["GET", "topics/{topic}"]
     scripts = "".join(path.read_text() for path in ASSETS.glob("*.js"))
     called = set(re.findall(r'\b(?:call|stream|send|addressOf)\(\s*"(\w+)"', scripts))

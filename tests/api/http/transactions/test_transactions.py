@@ -99,6 +99,7 @@ async def test_pages_have_each_id_of_all_coordinators_once(api, transactions, kr
     assert await listed(api, "limit=3") == [whole[at : at + 3] for at in range(0, 40, 3)]
     assert await listed(api, "state=open") == [["id-7"]]
     assert await listed(api, f"contains={quote('+c&')}") == [["a b+c&d"]]
+    assert await listed(api, f"contains={quote('+C&')}") == [["a b+c&d"]]
     monkeypatch.setattr(search, "PAGE_BYTES", 30)
     pages = await listed(api, "")
     assert ([name for page in pages for name in page], len(pages[-1])) == (whole, 1)
