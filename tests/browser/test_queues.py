@@ -105,10 +105,10 @@ async def test_a_queue_is_paused_resumed_and_ordered_from_the_address_of_its_gro
     await expect(button(tab, "Reset offsets")).to_have_count(0)
     await button(tab, "Pause").click()
     await button(tab.get_by_role("dialog"), "Pause").click()
-    await expect(tab.get_by_role("heading", level=1)).to_have_text("Queues / mails paused")
+    await expect(tab.locator("main h1")).to_have_text("Queues / mails paused")
     await button(tab, "Resume").click()
     await button(tab.get_by_role("dialog"), "Resume").click()
-    await expect(tab.get_by_role("heading", level=1)).to_have_text("Queues / mails running")
+    await expect(tab.locator("main h1")).to_have_text("Queues / mails running")
     await tab.get_by_role("link", name="Settings").click()
     await expect(tab.get_by_role("table", name="Common settings")).to_contain_text("share.urgent.topics")
     await button(tab, "Change share.order").click()
@@ -237,7 +237,7 @@ async def test_a_task_is_found_by_its_id_as_a_job_and_as_a_schedule(tab, node):
 
     found = tab.get_by_role("status", name="Found jobs")
     for wanted, lines in {
-        "": ["Enter a task's id"],
+        "": ["Enter a job's reference"],
         "<b>1</b>": ["find-0 at 1 running"],
         "a:b>c": ["No job has this id"],
         " own-id ": [r"find-mail-\d at 0 running"],
