@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self
@@ -347,6 +348,7 @@ class AsyncConsumer:
     def __init__(self, member: ClientMember) -> None:
         """Do not create a consumer yourself, but call `AsyncClient.consume`."""
         self._member = member
+        self._holder: _Holder | None = None
 
     async def __aenter__(self) -> Self:
         """Join the group."""
@@ -366,12 +368,13 @@ class AsyncConsumer:
 
         The previous record is not finished, but comes again, if the task that asked for it was cancelled or has failed.
         """
-        return self._next(_Holder.current())
+        self._holder = _Holder.current(self._holder)
+        return self._next(self._holder)
 
     async def _next(self, holder: _Holder | None) -> Record:
-        if not (records := await self._member.take(holder=holder)):
+        if (record := await self._poll(math.inf, holder)) is None:
             raise StopAsyncIteration
-        return records[0]
+        return record
 
     def batches(self, max_records: int = 500, wait_s: float | dt.timedelta = 1.0) -> AsyncIterator[list[Record]]:
         """Return an async iterator over lists of records, each finished as a whole. See `Consumer.batches`."""
@@ -380,11 +383,13 @@ class AsyncConsumer:
 
     def poll(self, timeout_s: float | dt.timedelta) -> Coroutine[Any, Any, Record | None]:
         """Await this for the next record, or None if none comes within `timeout_s`. See `Consumer.poll`."""
-        return self._poll(checked_wait_s("timeout_s", timeout_s), _Holder.current())
+        self._holder = _Holder.current(self._holder)
+        return self._poll(checked_wait_s("timeout_s", timeout_s), self._holder)
 
     async def _poll(self, timeout_s: float, holder: _Holder | None) -> Record | None:
-        records = await self._member.take(timeout_s=timeout_s, holder=holder)
-        return records[0] if records else None
+        if (record := self._member.take_at_once(None, holder)) is not None:
+            return record
+        return await self._member.take_one(timeout_s=timeout_s, holder=holder)
 
     async def commit(self) -> bool:
         """Commit all records that you have taken. Returns False if some will be redelivered. See `Consumer.commit`."""
@@ -421,9 +426,9 @@ class _Loop:
     async def _next(self, holder: _Holder | None) -> Record:
         if (record := self._member.take_at_once(self, holder)) is not None:
             return record
-        if not (records := await self._member.take(holder=holder, loop=self)):
+        if (record := await self._member.take_one(holder=holder, loop=self)) is None:
             raise StopAsyncIteration
-        return records[0]
+        return record
 
 
 class _Batches:
@@ -446,7 +451,7 @@ class _Batches:
         records = await self._member.take(self._max_records, fill_s=self._wait_s, holder=holder, loop=self._loop)
         if not records:
             raise StopAsyncIteration
-        return list(records)
+        return records
 
 
 class _Holder:

@@ -517,9 +517,9 @@ class Consumer:
         """Mark the previous record as finished, and wait for the next record."""
         if (record := self._member.take_at_once()) is not None:
             return record
-        if not (records := run(self._member.take())):
+        if (record := run(self._member.take_one())) is None:
             raise StopIteration
-        return records[0]
+        return record
 
     def batches(self, max_records: int = 500, wait_s: float | dt.timedelta = 1.0) -> Iterator[list[Record]]:
         """Return an iterator over lists of 1 to `max_records` records, for example for bulk inserts.
@@ -547,8 +547,7 @@ class Consumer:
         seconds = checked_wait_s("timeout_s", timeout_s)
         if (record := self._member.take_at_once()) is not None:
             return record
-        records = run(self._member.take(timeout_s=seconds))
-        return records[0] if records else None
+        return run(self._member.take_one(timeout_s=seconds))
 
     def commit(self) -> bool:
         """Commit all records that you have taken, including the current one, and wait until the commit is stored.
@@ -592,9 +591,9 @@ class _Loop:
     def __next__(self) -> Record:
         if (record := self._member.take_at_once(self)) is not None:
             return record
-        if not (records := run(self._member.take(loop=self))):
+        if (record := run(self._member.take_one(loop=self))) is None:
             raise StopIteration
-        return records[0]
+        return record
 
 
 class _Batches:
@@ -613,7 +612,7 @@ class _Batches:
     def __next__(self) -> list[Record]:
         if not (records := run(self._member.take(self._max_records, fill_s=self._wait_s, loop=self._loop))):
             raise StopIteration
-        return list(records)
+        return records
 
 
 class Batch(OpenBatch):

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct, field
 
 T = TypeVar("T")
+_decode_json: Final = msgspec.json.Decoder().decode
 
 
 class Message(Struct, frozen=True):
@@ -82,7 +83,7 @@ class Header(Struct, gc=False, frozen=True):
     value: bytes | None
 
 
-class Record(Struct, gc=False, kw_only=True):
+class Record(Struct, gc=False):
     """A record that was read from a topic. Its key and value are bytes, and `text` and `json` decode the value."""
 
     topic: str = ""
@@ -129,10 +130,10 @@ class Record(Struct, gc=False, kw_only=True):
         class and converted to it.
         """
         content = b"null" if self.value is None else self.value
-        if hasattr(model, "model_validate_json"):
+        if model is not Any and hasattr(model, "model_validate_json"):
             return model.model_validate_json(content)
         try:
-            return msgspec.json.decode(content, type=model)
+            return _decode_json(content) if model is Any else msgspec.json.decode(content, type=model)
         except msgspec.DecodeError as error:
             raise ValueError(f"the value at offset {self.offset} of {self.topic}-{self.partition}: {error}") from None
 

@@ -18,6 +18,7 @@ from kraft_log.celery.feed import Feed, Pool
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.testing import async_cluster
 from tests.python.harness.both_clients import values
+from tests.python.harness.signal_points import interrupt
 
 FORKING = """
 import asyncio, os, sys
@@ -75,27 +76,6 @@ def test_exception_of_a_signal_handler_ends_a_waiting_send(kraft_client, kraft_c
     kraft_cluster.resume(1)
     kraft_client.send(topic, "after")
     assert values(kraft_client.read(topic)) in (["before", "after"], ["before", "interrupted", "after"])
-
-
-def interrupt(action, number):
-    """Raise in `action` at the point with this number where Python may run a signal handler. False if there is none."""
-    points = itertools.count(1)
-
-    def profile(_, event, function):
-        # From 3.15 on, the profiler still reports the return of a lock's `__enter__`, but no handler runs there.
-        if sys.version_info >= (3, 15) and event == "c_return" and function.__name__ == "__enter__":
-            return
-        if event in ("call", "c_return") and next(points) == number:
-            raise KeyboardInterrupt
-
-    try:
-        sys.setprofile(profile)
-        action()
-    except KeyboardInterrupt:
-        return True
-    finally:
-        sys.setprofile(None)
-    return next(points) > number
 
 
 @pytest.mark.parametrize("make", [new_mutex, _Mutex])

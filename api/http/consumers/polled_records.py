@@ -3,8 +3,9 @@
 from typing import Final
 
 from api.http.protocol.answers import Answer
-from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, TEXT_V2, WITH_SCHEMA_V2
+from api.http.protocol.media import BINARY_V2, COLUMNS, JSON, JSON_V2, MSGPACK, TEXT_V2, WITH_SCHEMA_V2
 from api.http.reads.proxy_rendering import PolledProxyRecord
+from api.http.reads.record_columns import RecordColumns
 from api.http.reads.record_rendering import (
     BinaryFetchedRecordV2,
     FetchedRecord,
@@ -29,6 +30,16 @@ class PolledPartitions(Answer):
     partition_data_list: list[PolledPartition]
 
 
+class PolledColumns(PolledPartition):
+    """A partition whose records are columns."""
+
+    records: RecordColumns  # type: ignore[assignment]  # only for the OpenAPI document
+
+
+class ColumnsPollResponse(Answer):
+    partition_data_list: list[PolledColumns]
+
+
 CONTENT: Final = {
     JSON: PolledPartitions,
     JSON_V2: list[JsonFetchedRecordV2] | list[PolledProxyRecord],
@@ -36,6 +47,7 @@ CONTENT: Final = {
     **dict.fromkeys(WITH_SCHEMA_V2, list[JsonFetchedRecordV2] | list[PolledProxyRecord]),
     TEXT_V2: list[PolledProxyRecord],
     MSGPACK: list[PolledPackedRecord],
+    COLUMNS: ColumnsPollResponse,
 }
 """The type of a poll's answer for each media type. Plain JSON is the answer to a request with `format`.
 

@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 
 JSON: Final = "application/json"
 MSGPACK: Final = "application/msgpack"
+COLUMNS: Final = "application/vnd.kraft.columns+msgpack"
+"""MessagePack in which the records of each partition are a `RecordColumns`."""
 OCTET_STREAM: Final = "application/octet-stream"
 NDJSON: Final = "application/x-ndjson"
 EVENT_STREAM: Final = "text/event-stream"

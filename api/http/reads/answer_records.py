@@ -1,7 +1,8 @@
 """Turns fetched batches into the records of an answer, in short steps with other requests between them.
 
-A compiled node builds the records in one pass (`one_pass.py`). They are first parsed and then converted if the node is
-not compiled, if they must be decoded, or if the pass has given up at a damaged record. The answer is the same.
+The records are first taken as columns: by `ColumnPass` on a compiled node, and by `BatchParser` on any other node or if
+the pass has given up at a damaged record. The result is the same. The columns are then decoded if the client has asked
+for that, and are sent as they are or built into a shape.
 
 Many answers grow side by side, and each can be far larger than its batches. So an answer counts as bytes in flight
 while it pauses. If the node holds too many bytes for that, the answer is finished without a pause, which frees them.
@@ -15,9 +16,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from api.http.protocol.errors import ApiError
 from api.http.protocol.sending import LARGE_BYTES
-from api.http.reads.batch_records import VALUE_BYTES_A_WEIGHT, Allowance, BatchParser, RecordRuns
-from api.http.reads.one_pass import OnePass
-from api.http.reads.record_rendering import convert_records
+from api.http.reads.batch_records import COLUMNS_WEIGHT_MAX, VALUE_BYTES_A_WEIGHT, Allowance, BatchParser, RecordRuns
+from api.http.reads.column_pass import ColumnPass
+from api.http.reads.record_columns import RecordColumns
 from runtime.background.client_tasks import pause
 
 if TYPE_CHECKING:
@@ -26,7 +27,9 @@ if TYPE_CHECKING:
     from api.http.reads.record_shapes import Shape
     from api.http.reads.schema_decoding import RecordDecoder
 
-IS_COMPILED: Final = not isfunction(OnePass.steps)
+IS_COMPILED: Final = not isfunction(ColumnPass.steps)
+COLUMNS_BYTES_MAX: Final = 4 << 20
+"""The most bytes of records in an answer in columns. All of them are encoded in one step."""
 QUEUED_FROM_BYTES: Final = 8 << 20
 """While responses hold more memory than this, only a few are built at a time, and further requests wait."""
 
@@ -35,11 +38,19 @@ class AnswerRecords:
     """Builds the records for one answer, partition by partition, until the answer's limits are reached."""
 
     def __init__(
-        self, in_flight: HttpBytesInFlight, *, max_records: int, max_bytes: int, decoder: RecordDecoder | None = None
+        self,
+        in_flight: HttpBytesInFlight,
+        *,
+        max_records: int,
+        max_bytes: int,
+        decoder: RecordDecoder | None = None,
+        sends_columns: bool = False,
     ) -> None:
         self.records_left = max_records
         self._in_flight = in_flight
         self._allowance = Allowance(max_bytes)
+        if sends_columns and IS_COMPILED:
+            self._allowance = Allowance(min(max_bytes, COLUMNS_BYTES_MAX), COLUMNS_WEIGHT_MAX)
         self._whole_weight = self._allowance.left
         self._decoder = decoder
 
@@ -58,23 +69,57 @@ class AnswerRecords:
 
         The records end before one that can't be read or does not fit the format. Raises ApiError if that is the first.
         """
+        step_starts = [0]
+        columns, next_offset = await self._take_decoded(batches, shape.topic, step_starts)
+        records: list[Any] = []
+        # The records are built in the same steps in which they were taken.
+        for start, end in pairwise(sorted({*(at for at in step_starts if at < len(columns)), len(columns)})):
+            if start:
+                await self._pause(0)
+            try:
+                records += shape.build(columns.part(start, end))
+            except ApiError:
+                if not records:
+                    raise
+            if len(records) < end:
+                next_offset = columns.all_offsets()[len(records)]
+                break
+        self.records_left -= len(records)
+        return records, next_offset
+
+    async def take_columns(self, batches: Batches, topic: str) -> tuple[RecordColumns, int]:
+        """Do what `take` does, but return the records as columns, which every record fits."""
+        columns, next_offset = await self._take_decoded(batches, topic, [])
+        self.records_left -= len(columns)
+        return columns, next_offset
+
+    async def _take_decoded(self, batches: Batches, topic: str, step_starts: list[int]) -> tuple[RecordColumns, int]:
+        """Return the records and the next offset. At each pause, add the number of records to `step_starts`."""
         if self.records_left == 0:
-            return [], batches.start_offset
+            return RecordColumns(), batches.start_offset
+        if not batches.data:
+            return RecordColumns(), batches.next_offset
         if len(batches.data) > LARGE_BYTES:
             await self._pause(0)  # the batches of many forwarded reads may have arrived together
-        return await self.take_in_one_pass(batches, shape) or await self._parse_and_convert(batches, shape)
+        found = await self._take_in_one_pass(batches, step_starts) if IS_COMPILED else None
+        columns, next_offset = found or await self._take_parsed(batches, step_starts)
+        if self._decoder is not None and (count := await self._decoder.decode_first(topic, columns)) < len(columns):
+            return columns.part(0, count), columns.all_offsets()[count]
+        return columns, next_offset
 
-    async def take_in_one_pass(self, batches: Batches, shape: Shape) -> tuple[list[Any], int] | None:
-        """Do what `take` does if one pass can do that. Otherwise take nothing, and return None."""
-        if not (IS_COMPILED and shape.can_build and self._decoder is None):
-            return None
-        one_pass = OnePass(batches, shape, max_records=self.records_left, allowance=self._allowance)
-        for batch_bytes in one_pass.steps():
+    async def _take_in_one_pass(self, batches: Batches, step_starts: list[int]) -> tuple[RecordColumns, int] | None:
+        column_pass = ColumnPass(batches, max_records=self.records_left, allowance=self._allowance)
+        for batch_bytes in column_pass.steps():
+            step_starts.append(column_pass.count)
             await self._pause(batch_bytes)
-        if one_pass.has_given_up:
-            return None
-        self.records_left -= len(one_pass.records)
-        return one_pass.records, one_pass.next_offset
+        return None if column_pass.has_given_up else (column_pass.columns(), column_pass.next_offset)
+
+    async def _take_parsed(self, batches: Batches, step_starts: list[int]) -> tuple[RecordColumns, int]:
+        parser = BatchParser(batches, max_records=self.records_left, allowance=self._allowance)
+        for batch_bytes in parser.steps():
+            step_starts.append(sum(len(records) for _, records in parser.runs))
+            await self._pause(batch_bytes)
+        return RecordColumns.of(parser.runs), parser.next_offset
 
     async def parse(self, batches: Batches) -> tuple[RecordRuns, int]:
         """Only parse a partition's records, as `records_in` does, for a caller that converts them itself."""
@@ -94,34 +139,3 @@ class AnswerRecords:
                 await pause(holds_much_memory=in_flight.answer_bytes > QUEUED_FROM_BYTES)
             finally:
                 in_flight.change_answers(-held_bytes)
-
-    async def _parse_and_convert(self, batches: Batches, shape: Shape) -> tuple[list[Any], int]:
-        parser = BatchParser(batches, max_records=self.records_left, allowance=self._allowance)
-        # The runs are converted in the same steps in which they were parsed.
-        step_starts = [0]
-        for batch_bytes in parser.steps():
-            if len(parser.runs) > step_starts[-1]:
-                step_starts.append(len(parser.runs))
-            await self._pause(batch_bytes)
-        runs = parser.runs
-        next_offset = parser.next_offset
-        if self._decoder is not None:
-            runs, next_offset = await self._decoder.decode_first(shape.topic, runs, next_offset)
-        records: list[Any] = []
-        where = shape.topic, shape.partition
-        for start, end in pairwise([*step_starts, len(parser.runs)]):
-            if start:
-                await self._pause(0)
-            try:
-                some, mismatch_offset = convert_records(runs[start:end], -1, where, shape.convert)
-            except ApiError as error:
-                if not records:
-                    raise
-                some = []
-                mismatch_offset = error.details["offset"]
-            records += some
-            if mismatch_offset >= 0:
-                next_offset = mismatch_offset
-                break
-        self.records_left -= len(records)
-        return records, next_offset

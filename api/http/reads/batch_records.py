@@ -30,6 +30,8 @@ from wire.records import RUN_HEADERS_MAX, WHOLE_BYTES_MAX, TooManyHeadersError, 
 TimestampType: TypeAlias = Literal["CREATE_TIME", "LOG_APPEND_TIME"]
 ANSWER_WEIGHT_MAX: Final = 10_000
 """The most work that one answer may cost, in the units of `Allowance.left`. It takes a few hundredths of a second."""
+COLUMNS_WEIGHT_MAX: Final = 40_000
+"""The same limit for an answer in columns on a compiled node, where a record costs less than a quarter."""
 STEP_WEIGHT: Final = 1000
 """The work after which other requests get a turn: about 1,000 records, or 512 KiB of values."""
 VALUE_BYTES_A_WEIGHT: Final = 512
@@ -62,8 +64,8 @@ class Allowance:
 
     __slots__ = ("bytes_left", "left", "max_bytes", "step_end")
 
-    def __init__(self, max_bytes: int = MAX_INT32) -> None:
-        self.left = ANSWER_WEIGHT_MAX
+    def __init__(self, max_bytes: int = MAX_INT32, weight_max: int | None = None) -> None:
+        self.left = ANSWER_WEIGHT_MAX if weight_max is None else weight_max
         self.bytes_left = self.max_bytes = max_bytes
         self.step_end = self.left - STEP_WEIGHT
         """The value of `left` at which the current step is over."""

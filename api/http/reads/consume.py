@@ -11,7 +11,7 @@ request then fails only if no partition could be read.
 
 import asyncio
 from contextlib import suppress
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 from aiohttp import web
@@ -23,14 +23,15 @@ from api.http.access.rights import client_rights
 from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField, TimestampField
 from api.http.protocol.in_flight import reserve_expanded
-from api.http.protocol.media import JSON, MSGPACK, negotiate
+from api.http.protocol.media import COLUMNS, JSON, MSGPACK, negotiate
 from api.http.protocol.replies import body_reply
 from api.http.reads.answer_records import AnswerRecords
 from api.http.reads.isolation import IsolationQuery
 from api.http.reads.leader_reads import EARLIEST, LATEST, READ_ERRORS, Batches, RecordsLeft
 from api.http.reads.many_partitions import Position, ReadLimits, read_available, wait_for_any
 from api.http.reads.partition_records import PollTimeoutField
-from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
+from api.http.reads.record_columns import RecordColumns
+from api.http.reads.record_forms import ReadFormat, ValueBytesField, check_fits_columns, form_for
 from api.http.reads.record_rendering import FetchedRecord, Form, PackedFetchedRecord
 from api.http.reads.record_shapes import JsonShape, PackedShape
 from api.http.reads.schema_decoding import RecordDecoder
@@ -122,6 +123,18 @@ class PackedConsumeResponse(Struct, forbid_unknown_fields=True):
     partition_data_list: list[PackedConsumedPartition]
 
 
+class ConsumedColumns(ConsumedPartition, forbid_unknown_fields=True, kw_only=True):
+    """A partition whose records are columns."""
+
+    records: RecordColumns | UnsetType = UNSET  # type: ignore[assignment]  # only for the OpenAPI document
+
+
+class ColumnsConsumeResponse(Struct, forbid_unknown_fields=True):
+    cluster_id: str
+    topic_name: str
+    partition_data_list: list[ConsumedColumns]
+
+
 _encode: Final = msgspec.json.Encoder().encode
 _encode_msgpack: Final = msgspec.msgpack.Encoder().encode
 
@@ -138,7 +151,7 @@ FetchResults = dict[int, Batches | ApiError]
     body_is_optional=True,
     example={"from_beginning": True},
     path_values={"partition": "-"},
-    answers={200: {JSON: ConsumeResponse, MSGPACK: PackedConsumeResponse}},
+    answers={200: {JSON: ConsumeResponse, MSGPACK: PackedConsumeResponse, COLUMNS: ColumnsConsumeResponse}},
     answer_headers=ABOUT_LOGS,
     errors=READ_ERRORS,
     quota=READS,
@@ -152,7 +165,8 @@ async def post_consume(
     """
     only = None if request.match_info["partition"] == "-" else find_partition(request, topic)
     positions = _positions(topic, body, only)
-    form = None if _wants_msgpack(request, query) else form_for(topic.name, query.format, query.max_value_bytes)
+    media_type = _media_type(request, query)
+    form = form_for(topic.name, query.format, query.max_value_bytes)
     max_bytes = min(body.fetch_max_bytes, context.settings.fetch_bytes_max)
     limits = ReadLimits(max_bytes, body.max_poll_records, query.isolation)
     # The first pass stops fetching once it has `max_records` records. Some of these may fail to convert, and have then
@@ -164,32 +178,40 @@ async def post_consume(
         reserve_large_read(request, sum(len(b.data) for b in fetched.values() if isinstance(b, Batches)))
         decoder = RecordDecoder(context.node.schemas) if query.format == "schema" else None
         taken = AnswerRecords(
-            context.in_flight, max_records=limits.max_records, max_bytes=limits.max_bytes, decoder=decoder
+            context.in_flight,
+            max_records=limits.max_records,
+            max_bytes=limits.max_bytes,
+            decoder=decoder,
+            sends_columns=media_type == COLUMNS,
         )
-        listed = await _list_partitions(topic.name, fetched, form, taken)
+        listed = await _list_partitions(topic.name, fetched, media_type, form, taken)
         if taken.is_full or left.count:
             # The answer is full, or the limit has kept no partition from being read.
             break
     answer = ConsumeResponse(context.node.cluster_id, topic.name, [listed[partition] for partition in positions])
-    encode, media_type = (_encode_msgpack, MSGPACK) if form is None else (_encode, JSON)
+    encode = _encode if media_type == JSON else _encode_msgpack
     return body_reply(reserve_expanded(encode(answer)), content_type=media_type, headers=log_headers(context, topic))
 
 
-def _wants_msgpack(request: web.Request, query: ConsumeQuery) -> bool:
-    """Whether the client prefers MessagePack, and has no parameter that only JSON can follow. All others get JSON."""
-    if query.format == "auto" and query.max_value_bytes is None:
-        with suppress(ApiError):
-            return negotiate(request, JSON, MSGPACK) == MSGPACK
-    return False
+def _media_type(request: web.Request, query: ConsumeQuery) -> str:
+    """Return the response's media type. An unknown type gives JSON, as does MessagePack with a `format`."""
+    media_type = JSON
+    with suppress(ApiError):
+        media_type = negotiate(request, JSON, MSGPACK, COLUMNS)
+    if media_type == COLUMNS:
+        check_fits_columns(query.format, query.max_value_bytes)
+    elif query.format != "auto" or query.max_value_bytes is not None:
+        return JSON
+    return media_type
 
 
 async def _list_partitions(
-    name: str, fetched: FetchResults, form: Form | None, taken: AnswerRecords
+    name: str, fetched: FetchResults, media_type: str, form: Form, taken: AnswerRecords
 ) -> dict[int, ConsumedPartition]:
     """Build the answer's entry for each partition. Raises the first error if all partitions have failed.
 
     If only some of a partition's records fit into the answer, `next_offset` is the offset of the first that does not.
-    Without a `form`, the records are for MessagePack.
+    Only JSON uses the `form`.
     """
     listed: dict[int, ConsumedPartition] = {}
     errors: list[ApiError] = []
@@ -197,8 +219,12 @@ async def _list_partitions(
         try:
             if isinstance(batches, ApiError):
                 raise batches
-            shape = PackedShape(name, partition) if form is None else JsonShape(name, partition, form)
-            records, following = await taken.take(batches, shape)
+            records: Any
+            if media_type == COLUMNS:
+                records, following = await taken.take_columns(batches, name)
+            else:
+                shape = JsonShape(name, partition, form) if media_type == JSON else PackedShape(name, partition)
+                records, following = await taken.take(batches, shape)
         except ApiError as error:
             errors.append(error)
             listed[partition] = _failure(partition, error)

@@ -20,7 +20,6 @@ from api.http.reads.answer_records import AnswerRecords
 from api.http.reads.isolation import READ_COMMITTED
 from api.http.reads.leader_reads import FetchQuery, fetch_batches
 from api.http.reads.many_partitions import AT_ONCE
-from api.http.reads.record_shapes import PackedShape
 from api.http.routing.consequences import NO_CONSEQUENCES
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
@@ -128,7 +127,7 @@ async def _check_last_record(context: Context, topic: Topic, partition: int, las
     try:
         batches = await fetch_batches(context, topic, partition, wanted, may_forward=True)
         taken = AnswerRecords(context.in_flight, max_records=1, max_bytes=1)
-        records, _ = await taken.take(batches, PackedShape(topic.name, partition))
+        records, _ = await taken.take_columns(batches, topic.name)
     except ApiError as error:
         if error.error_code == OFFSET_OUT_OF_RANGE and last.offset >= error.details["earliest_offset"]:
             raise replaced from None
@@ -140,6 +139,6 @@ async def _check_last_record(context: Context, topic: Topic, partition: int, las
     if batches.end_offset <= last.offset:
         raise ApiError(503, RETRIABLE, f"offset {last.offset} of {name} is not known to be committed yet: retry")
     # Compaction may have removed the record, and the read then begins with a later one.
-    if records and records[0].offset == last.offset and records[0].timestamp != last.timestamp:
+    if records and records.first_offset == last.offset and records.timestamps[0] != last.timestamp:
         raise replaced
     return len(batches.data)

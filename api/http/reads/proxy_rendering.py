@@ -2,9 +2,8 @@
 
 from msgspec import UNSET, Struct, UnsetType
 
-from api.http.reads.batch_records import RecordRuns
+from api.http.reads.record_columns import RecordColumns
 from api.http.reads.record_rendering import V2_FIX, FetchedRecordV2, FormatMismatchError, JsonFetchedRecordV2
-from wire.record_batch import Record
 
 
 class PolledHeader(Struct, gc=False, forbid_unknown_fields=True):
@@ -21,31 +20,16 @@ class PolledProxyRecord(JsonFetchedRecordV2, gc=False, forbid_unknown_fields=Tru
     """The record's headers. The field is left out if there are none."""
 
 
-def text_records_v2(runs: RecordRuns, topic: str, partition: int) -> list[JsonFetchedRecordV2]:
-    return [
-        JsonFetchedRecordV2(topic, _text(key, offset), _text(value, offset), partition, offset)
-        for _, records in runs
-        for offset, _, key, value, _ in records
-    ]
-
-
-def _text(content: bytes | None, offset: int) -> str | None:
+def text_v2(content: bytes, offset: int) -> str:
     try:
-        return None if content is None else content.decode()
+        return content.decode()
     except UnicodeDecodeError:
         raise FormatMismatchError(offset, "valid UTF-8", V2_FIX) from None
 
 
-def with_time_and_headers(converted: list[FetchedRecordV2], runs: RecordRuns) -> list[PolledProxyRecord]:
-    """Add the timestamps and the headers of `runs` to the records that were converted from them."""
-    stored = [record for _, records in runs for record in records]
+def with_time_and_headers(converted: list[FetchedRecordV2], columns: RecordColumns) -> list[PolledProxyRecord]:
+    """Add the timestamps and the headers of `columns` to the records that were converted from them."""
     return [
-        PolledProxyRecord(
-            plain.topic, plain.key, plain.value, plain.partition, plain.offset, record.timestamp_ms, _headers(record)
-        )
-        for plain, record in zip(converted, stored, strict=True)
+        PolledProxyRecord(plain.topic, plain.key, plain.value, plain.partition, plain.offset, time_ms, headers or UNSET)
+        for plain, time_ms, headers in zip(converted, columns.timestamps, columns.headers(PolledHeader), strict=True)
     ]
-
-
-def _headers(record: Record) -> list[PolledHeader] | UnsetType:
-    return [PolledHeader(name, value) for name, value in record.headers] or UNSET

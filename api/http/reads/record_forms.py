@@ -7,6 +7,7 @@ import msgspec
 from msgspec import Meta
 
 from api.http.protocol.errors import bad_request
+from api.http.protocol.media import COLUMNS
 from api.http.reads.record_rendering import (
     FORMATS,
     DecodedForm,
@@ -65,6 +66,15 @@ def _state(transaction: Transaction) -> dict[str, Any]:
 
 
 _DECODERS: Final = {OFFSETS_TOPIC: _decode_group_record, TRANSACTIONS_TOPIC: decode_transaction_record}
+
+
+def check_fits_columns(name: str | None, value_bytes_max: int | None = None) -> None:
+    """Raise ApiError (400) if a request for columns has a parameter that only JSON can follow."""
+    if name not in (None, "auto", "binary", "schema") or value_bytes_max is not None:
+        raise bad_request(
+            f"Accept: {COLUMNS} returns whole keys and values as bytes: leave out max_value_bytes, and any format but "
+            "schema"
+        )
 
 
 def form_for(topic: str, name: ReadFormat, value_bytes_max: int | None) -> Form:

@@ -1,22 +1,18 @@
-"""Converts records to the structs that are sent as JSON or MessagePack.
+"""The structs that are sent as JSON or MessagePack, and the forms in which keys and values are written.
 
 Keys and values have one of these formats: `auto`, `string`, `json` or `binary`. `auto` gives text for valid UTF-8, and
 base64 otherwise. `string` is refused for bytes that are not UTF-8, and `json` for a value that is not JSON. In v3, a
 key that is not JSON is returned as with `auto`. The v2 API refuses such a key, because its keys have no `type`.
-
-The refusal is a 422 that names the record and its key or value, and has the `next_offset` at which to continue. It is
-raised only for the first record of a response. At a later record, the response just ends before it.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, Literal, TypeAlias, TypeVar
+from typing import Any, Final, Literal, TypeAlias
 
 import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType
 
-from api.http.protocol.errors import SERIALIZATION, ApiError
-from api.http.reads.batch_records import RecordRuns, TimestampType
+from api.http.reads.batch_records import TimestampType
 from schemas.model import SchemaType
 from wire.record_batch import Record
 
@@ -141,7 +137,6 @@ class PackedFetchedRecords(Struct, gc=False, forbid_unknown_fields=True):
 
 Form: TypeAlias = Callable[[bytes, int], FetchedData]
 """A function that writes one key or value in a format. It takes the bytes, and the record's offset for errors."""
-Output = TypeVar("Output")
 _raw_decoder: Final = msgspec.json.Decoder(Raw)
 
 
@@ -243,40 +238,6 @@ class FormatMismatchError(Exception):
         self.fix = fix
 
 
-def convert_records(
-    runs: RecordRuns, next_offset: int, where: tuple[str, int], convert: Callable[[RecordRuns], list[Output]]
-) -> tuple[list[Output], int]:
-    """Convert the records with `convert`. Return them, and the offset at which the reader continues.
-
-    The result ends before the first record that does not fit the format. Raises ApiError (422) if that is the very
-    first record. `where` is the topic's name and the partition, for the error's message.
-    """
-    try:
-        return convert(runs), next_offset
-    except FormatMismatchError as refused:
-        offset = refused.offset
-        before = [(kind, [record for record in records if record.offset < offset]) for kind, records in runs]
-        if before[0][1]:
-            return convert(before), offset
-        topic, partition = where
-        message = (
-            f"the {_mismatched_part(runs, convert)} of the record at offset {offset} of partition {partition} of topic"
-            f" {topic!r} is not {refused.form}: read it with {refused.fix}, or continue at offset {offset + 1}"
-        )
-        details = {"offset": offset, "next_offset": offset + 1}
-        raise ApiError(422, SERIALIZATION, message, details=details) from None
-
-
-def _mismatched_part(runs: RecordRuns, convert: Callable[[RecordRuns], object]) -> str:
-    """Return whether the "key" or the "value" has made `convert` refuse the first record. It converts keys first."""
-    timestamp_type, record = next(_flatten(runs))
-    try:
-        convert([(timestamp_type, [record._replace(value=None)])])
-    except FormatMismatchError:
-        return "key"
-    return "value"
-
-
 FormatName: TypeAlias = Literal["auto", "string", "json", "binary", "schema"]
 FORMATS: Final[dict[str, Form]] = {
     "auto": as_auto,
@@ -287,123 +248,24 @@ FORMATS: Final[dict[str, Form]] = {
 }
 
 
-_NO_HEADERS: Final[list[FetchedHeader]] = []
-
-
-def _headers(record: Record) -> list[FetchedHeader]:
-    return [FetchedHeader(name, value) for name, value in record.headers] if record.headers else _NO_HEADERS
-
-
-def records_v3(runs: RecordRuns, partition: int, form: Form) -> list[FetchedRecord]:
-    """Convert records to the structs of the v3 API, with their keys and values written by `form`."""
-    if form is as_auto or form is as_string:
-        try:
-            return _records_as_text(runs, partition)
-        except UnicodeDecodeError:
-            # Some key or value is not text, so `form` decides for each of them below.
-            pass
-    elif isinstance(form, DecodedForm):
-        runs = [(kind, [form.decode(record) for record in records]) for kind, records in runs]
-    key_form = form_of_keys(form)
-    return [
-        FetchedRecord(
-            partition,
-            offset,
-            timestamp,
-            timestamp_type,
-            [FetchedHeader(name, content) for name, content in headers] if headers else _NO_HEADERS,
-            None if key is None else key_form(key, offset),
-            None if value is None else form(value, offset),
-        )
-        for timestamp_type, records in runs
-        for offset, timestamp, key, value, headers in records
-    ]
-
-
-def _records_as_text(runs: RecordRuns, partition: int) -> list[FetchedRecord]:
-    """Convert records whose keys and values are all UTF-8, and raise UnicodeDecodeError otherwise.
-
-    This is the fast path of `records_v3`, because it calls no `Form` for each key and value.
-    """
-    return [
-        FetchedRecord(
-            partition,
-            offset,
-            timestamp,
-            timestamp_type,
-            [FetchedHeader(name, content) for name, content in headers] if headers else _NO_HEADERS,
-            None if key is None else FetchedData("STRING", key.decode()),
-            None if value is None else FetchedData("STRING", value.decode()),
-        )
-        for timestamp_type, records in runs
-        for offset, timestamp, key, value, headers in records
-    ]
-
-
-def records_packed(runs: RecordRuns, partition: int) -> list[PackedFetchedRecord]:
-    return [
-        PackedFetchedRecord(
-            partition, record.offset, record.timestamp_ms, timestamp_type, _headers(record), record.key, record.value
-        )
-        for timestamp_type, record in _flatten(runs)
-    ]
-
-
-def records_polled(runs: RecordRuns, topic: str, partition: int) -> list[PolledPackedRecord]:
-    return [
-        PolledPackedRecord(partition, r.offset, r.timestamp_ms, timestamp_type, _headers(r), r.key, r.value, topic)
-        for timestamp_type, records in runs
-        for r in records
-    ]
-
-
-def _flatten(runs: RecordRuns) -> Iterator[tuple[TimestampType, Record]]:
-    return ((timestamp_type, record) for timestamp_type, records in runs for record in records)
-
-
 V2_FIX: Final = "Accept: application/vnd.kafka.binary.v2+json"
 
 
-def records_v2(runs: RecordRuns, topic: str, partition: int, *, as_base64: bool) -> list[FetchedRecordV2]:
-    if as_base64:
-        return [BinaryFetchedRecordV2(topic, r.key, r.value, partition, r.offset) for _, r in _flatten(runs)]
-    return [
-        JsonFetchedRecordV2(
-            topic,
-            None if record.key is None else json_text(record.key, record.offset, fix=V2_FIX),
-            None if record.value is None else json_text(record.value, record.offset, fix=V2_FIX),
-            partition,
-            record.offset,
-        )
-        for _, record in _flatten(runs)
-    ]
+def json_v2(content: bytes, offset: int) -> Raw:
+    return json_text(content, offset, fix=V2_FIX)
 
 
-def decoded_records_v2(runs: RecordRuns, topic: str, partition: int) -> list[FetchedRecordV2]:
-    """Convert records that have passed through a `RecordDecoder` to the structs of the v2 API.
-
-    A key without a schema is returned as text if it is UTF-8. Any other key or value that was not decoded raises
-    FormatMismatchError.
-    """
-    return [
-        JsonFetchedRecordV2(
-            topic,
-            _decoded(record.key, record.offset, may_be_text=True),
-            _decoded(record.value, record.offset, may_be_text=False),
-            partition,
-            record.offset,
-        )
-        for _, record in _flatten(runs)
-    ]
-
-
-def _decoded(content: bytes | None, offset: int, *, may_be_text: bool) -> Raw | str | None:
-    if content is None:
-        return None
-    if isinstance(content, FramedBytes):
-        if content.error is None:
-            return Raw(content)
+def decoded_value_v2(content: bytes, offset: int) -> Raw:
+    """Write a value that has passed through a `RecordDecoder`. Raises FormatMismatchError unless it was decoded."""
+    if not isinstance(content, FramedBytes):
+        raise FormatMismatchError(offset, "written with a schema", V2_FIX)
+    if content.error is not None:
         raise FormatMismatchError(offset, f"readable by its schema ({content.error})", V2_FIX)
-    if may_be_text and (text := as_auto(content, offset)).type == "STRING":
+    return Raw(content)
+
+
+def decoded_key_v2(content: bytes, offset: int) -> Raw | str:
+    """Write a key as `decoded_value_v2` does, but as text if it has no schema and is UTF-8."""
+    if not isinstance(content, FramedBytes) and (text := as_auto(content, offset)).type == "STRING":
         return str(text.data)
-    raise FormatMismatchError(offset, "written with a schema", V2_FIX)
+    return decoded_value_v2(content, offset)

@@ -1,171 +1,186 @@
-"""The shapes that the records of one partition can have in an answer: JSON of v3 or v2, or MessagePack.
+"""Builds the records of a response from the columns of one partition: JSON of v3 or v2, or MessagePack.
 
-A shape builds its records in two ways, which give the same result. `convert` takes records that are parsed already.
-`build` takes the fields of one record, so that `one_pass.py` needs no parsed record.
+A record that does not fit the format is refused with a 422 that names the record and its key or value, and has the
+`next_offset` at which to continue. That is raised only for the first record. At a later one, the records just end.
 """
 
-# ruff: noqa: PLR0917 - the arguments of `build` are the fields of a record, in their order
-
+from bisect import bisect_left
 from collections.abc import Callable
+from itertools import repeat
 from typing import Any, Final
 
-from api.http.reads.batch_records import RecordRuns
-from api.http.reads.proxy_rendering import text_records_v2, with_time_and_headers
+from msgspec import structs
+
+from api.http.protocol.errors import SERIALIZATION, ApiError
+from api.http.reads.proxy_rendering import text_v2, with_time_and_headers
+from api.http.reads.record_columns import RecordColumns
 from api.http.reads.record_rendering import (
-    V2_FIX,
     BinaryFetchedRecordV2,
     DecodedForm,
     FetchedData,
+    FetchedHeader,
     FetchedRecord,
     Form,
+    FormatMismatchError,
     JsonFetchedRecordV2,
     PackedFetchedRecord,
     PolledPackedRecord,
     as_auto,
     as_binary,
     as_string,
-    decoded_records_v2,
+    decoded_key_v2,
+    decoded_value_v2,
     form_of_keys,
-    json_text,
-    records_packed,
-    records_polled,
-    records_v2,
-    records_v3,
+    json_v2,
 )
 
 # Compiled code reaches a constant directly, but would look up an imported name for each record.
 _new_data: Final[Callable[..., object]] = FetchedData
-_new_record: Final[Callable[..., object]] = FetchedRecord
-_new_packed_record: Final[Callable[..., object]] = PackedFetchedRecord
-_new_polled_record: Final[Callable[..., object]] = PolledPackedRecord
 
 
 class Shape:
-    """Builds the records of one partition for one answer. Both methods may raise FormatMismatchError."""
+    """Builds the records of one partition for one response."""
 
-    def __init__(self, topic: str, partition: int, *, can_build: bool = True) -> None:
+    def __init__(self, topic: str, partition: int) -> None:
         self.topic = topic
         self.partition = partition
-        self.can_build = can_build
-        """Whether `build` may be used. A shape that decodes whole records has only `convert`."""
 
-    def convert(self, runs: RecordRuns) -> list[Any]:
+    def build(self, columns: RecordColumns) -> list[Any]:
+        """Return the records before the first that does not fit the format. Raises ApiError if there are none."""
+        columns = columns.marked()
+        while True:
+            try:
+                return self.convert(columns)
+            except FormatMismatchError as refused:
+                # An earlier record may still be refused for its key, because the values are written first.
+                count = bisect_left(columns.all_offsets(), refused.offset)
+                if count == 0:
+                    raise self._mismatch_error(columns.part(0, 1), refused) from None
+                columns = columns.part(0, count)
+
+    def convert(self, columns: RecordColumns) -> list[Any]:
+        """Return all records, or raise FormatMismatchError."""
         raise NotImplementedError
 
-    def build(
-        self, offset: int, timestamp: int, timestamp_type: str, headers: object, key: bytes | None, value: bytes | None
-    ) -> object:
-        """Build one record. `headers` is its list of `FetchedHeader`."""
-        raise NotImplementedError
+    def _mismatch_error(self, record: RecordColumns, refused: FormatMismatchError) -> ApiError:
+        part = "value"
+        try:
+            self.convert(structs.replace(record, values=[None]))
+        except FormatMismatchError as refused_key:
+            part = "key"
+            refused = refused_key
+        offset = refused.offset
+        message = (
+            f"the {part} of the record at offset {offset} of partition {self.partition} of topic {self.topic!r} is not"
+            f" {refused.form}: read it with {refused.fix}, or continue at offset {offset + 1}"
+        )
+        return ApiError(422, SERIALIZATION, message, details={"offset": offset, "next_offset": offset + 1})
+
+
+def _written(form: Callable[[bytes, int], object], contents: list[bytes | None], columns: RecordColumns) -> list[Any]:
+    """Write keys or values as the form does. The usual forms are not called, because a call costs more than they do."""
+    if form is as_binary:
+        return [None if content is None else _new_data("BINARY", content) for content in contents]
+    if form is as_auto or form is as_string:
+        try:
+            return [None if content is None else _new_data("STRING", content.decode()) for content in contents]
+        except UnicodeDecodeError:
+            pass  # the form decides for each of them
+    offsets = columns.all_offsets()
+    return [None if content is None else form(content, at) for content, at in zip(contents, offsets, strict=True)]
+
+
+def _fields_v3(partition: int, columns: RecordColumns) -> list[Any]:
+    """Return the columns for the fields that a record of v3 has before its key."""
+    headers = columns.headers(FetchedHeader)
+    return [repeat(partition), columns.all_offsets(), columns.timestamps, columns.timestamp_types(), headers]
 
 
 class JsonShape(Shape):
     """The records of the v3 API, with their keys and values written by `form`."""
 
     def __init__(self, topic: str, partition: int, form: Form) -> None:
-        super().__init__(topic, partition, can_build=not isinstance(form, DecodedForm))
+        super().__init__(topic, partition)
         self._form = form
-        self._key_form = form_of_keys(form)
-        self._expects_text = form is as_auto or form is as_string
-        self._is_binary = form is as_binary
 
-    def convert(self, runs: RecordRuns) -> list[Any]:
-        return records_v3(runs, self.partition, self._form)
-
-    def build(
-        self, offset: int, timestamp: int, timestamp_type: str, headers: object, key: bytes | None, value: bytes | None
-    ) -> object:
-        key_data = None if key is None else self._write(self._key_form, key, offset)
-        value_data = None if value is None else self._write(self._form, value, offset)
-        return _new_record(self.partition, offset, timestamp, timestamp_type, headers, key_data, value_data)
-
-    def _write(self, form: Form, content: bytes, offset: int) -> object:
-        """Write a key or value as the form does. The usual forms are not called, because they are not compiled."""
-        if self._expects_text:
-            try:
-                return _new_data("STRING", content.decode())
-            except UnicodeDecodeError:
-                # An exception costs more in compiled code than a call of the form, so the form writes all others too.
-                self._expects_text = False
-        return _new_data("BINARY", content) if self._is_binary else form(content, offset)
+    def convert(self, columns: RecordColumns) -> list[Any]:
+        form = self._form
+        if isinstance(form, DecodedForm):
+            decoded = [form.decode(record) for record in columns.records()]
+            columns = structs.replace(
+                columns, keys=[record.key for record in decoded], values=[record.value for record in decoded]
+            )
+        values = _written(form, columns.values, columns)
+        keys = _written(form_of_keys(form), columns.keys, columns)
+        return _built(FetchedRecord, [*_fields_v3(self.partition, columns), keys, values])
 
 
 class PackedShape(Shape):
     """Records in MessagePack."""
 
-    def convert(self, runs: RecordRuns) -> list[Any]:
-        return records_packed(runs, self.partition)
-
-    def build(
-        self, offset: int, timestamp: int, timestamp_type: str, headers: object, key: bytes | None, value: bytes | None
-    ) -> object:
-        return _new_packed_record(self.partition, offset, timestamp, timestamp_type, headers, key, value)
+    def convert(self, columns: RecordColumns) -> list[Any]:
+        return _built(PackedFetchedRecord, [*_fields_v3(self.partition, columns), columns.keys, columns.values])
 
 
 class PolledPackedShape(Shape):
     """Records in MessagePack for a consumer instance, where each record names its topic."""
 
-    def convert(self, runs: RecordRuns) -> list[Any]:
-        return records_polled(runs, self.topic, self.partition)
-
-    def build(
-        self, offset: int, timestamp: int, timestamp_type: str, headers: object, key: bytes | None, value: bytes | None
-    ) -> object:
-        return _new_polled_record(self.partition, offset, timestamp, timestamp_type, headers, key, value, self.topic)
+    def convert(self, columns: RecordColumns) -> list[Any]:
+        fields = [*_fields_v3(self.partition, columns), columns.keys, columns.values, repeat(self.topic)]
+        return _built(PolledPackedRecord, fields)
 
 
-class ShapeV2(Shape):
-    """The records of the v2 API, with their keys and values as JSON or in base64. They have no time and no headers."""
+class BinaryShapeV2(Shape):
+    """The records of the v2 API, with their keys and values in base64. They have no time and no headers."""
 
-    def __init__(self, topic: str, partition: int, *, as_base64: bool) -> None:
+    def convert(self, columns: RecordColumns) -> list[Any]:
+        fields = [repeat(self.topic), columns.keys, columns.values, repeat(self.partition), columns.all_offsets()]
+        return _built(BinaryFetchedRecordV2, fields)
+
+
+class JsonShapeV2(Shape):
+    """The records of the v2 API, with their keys and values as JSON. They have no time and no headers."""
+
+    def __init__(self, topic: str, partition: int) -> None:
         super().__init__(topic, partition)
-        self._as_base64 = as_base64
+        self._key_form: Callable[[bytes, int], object] = json_v2
+        self._value_form: Callable[[bytes, int], object] = json_v2
 
-    def convert(self, runs: RecordRuns) -> list[Any]:
-        return records_v2(runs, self.topic, self.partition, as_base64=self._as_base64)
-
-    def build(
-        self,
-        offset: int,
-        timestamp: int,  # noqa: ARG002 - see the class
-        timestamp_type: str,  # noqa: ARG002 - see the class
-        headers: object,  # noqa: ARG002 - see the class
-        key: bytes | None,
-        value: bytes | None,
-    ) -> object:
-        if self._as_base64:
-            return BinaryFetchedRecordV2(self.topic, key, value, self.partition, offset)
-        key_json = None if key is None else json_text(key, offset, fix=V2_FIX)
-        value_json = None if value is None else json_text(value, offset, fix=V2_FIX)
-        return JsonFetchedRecordV2(self.topic, key_json, value_json, self.partition, offset)
+    def convert(self, columns: RecordColumns) -> list[Any]:
+        values = _written(self._value_form, columns.values, columns)
+        keys = _written(self._key_form, columns.keys, columns)
+        fields = [repeat(self.topic), keys, values, repeat(self.partition), columns.all_offsets()]
+        return _built(JsonFetchedRecordV2, fields)
 
 
-class DecodedShapeV2(Shape):
+class DecodedShapeV2(JsonShapeV2):
     """The records of the v2 API, after a `RecordDecoder` has decoded them with their schemas."""
 
     def __init__(self, topic: str, partition: int) -> None:
-        super().__init__(topic, partition, can_build=False)
+        super().__init__(topic, partition)
+        self._key_form = decoded_key_v2
+        self._value_form = decoded_value_v2
 
-    def convert(self, runs: RecordRuns) -> list[Any]:
-        return decoded_records_v2(runs, self.topic, self.partition)
 
-
-class TextShapeV2(Shape):
+class TextShapeV2(JsonShapeV2):
     """The records of the v2 API, with their keys and values as text."""
 
     def __init__(self, topic: str, partition: int) -> None:
-        super().__init__(topic, partition, can_build=False)
-
-    def convert(self, runs: RecordRuns) -> list[Any]:
-        return text_records_v2(runs, self.topic, self.partition)
+        super().__init__(topic, partition)
+        self._key_form = self._value_form = text_v2
 
 
 class TimeAndHeadersShape(Shape):
     """The records of another shape of v2, each with its timestamp and its headers."""
 
     def __init__(self, plain: Shape) -> None:
-        super().__init__(plain.topic, plain.partition, can_build=False)
+        super().__init__(plain.topic, plain.partition)
         self._plain = plain
 
-    def convert(self, runs: RecordRuns) -> list[Any]:
-        return with_time_and_headers(self._plain.convert(runs), runs)
+    def convert(self, columns: RecordColumns) -> list[Any]:
+        return with_time_and_headers(self._plain.convert(columns), columns)
+
+
+def _built(new_record: Callable[..., object], fields: list[Any]) -> list[Any]:
+    """Return a record for each row of the columns in `fields`. The loop runs in C, also on an uncompiled node."""
+    return list(map(new_record, *fields))

@@ -6,12 +6,14 @@ different the next time.
 """
 
 from collections.abc import AsyncGenerator, Collection, Sequence
-from typing import Final, NamedTuple
+from operator import itemgetter
+from typing import Final, NamedTuple, cast
 
 from api.http.protocol.errors import from_refusal, from_unknown_outcome
 from api.http.protocol.in_flight import request_bytes
 from api.http.reads.batch_records import RecordRuns
-from api.http.reads.record_rendering import DATA_TYPES, FetchedRecord, FramedBytes, as_schema
+from api.http.reads.record_columns import Contents, Decoding, RecordColumns
+from api.http.reads.record_rendering import DATA_TYPES, FetchedRecord, as_schema
 from api.http.schemas.number_verdicts import verdicts_for
 from api.http.schemas.schema_rights import may_read
 from broker.errors import OutcomeUnknownError
@@ -19,17 +21,19 @@ from broker.schemas.calls import KnownSchema
 from broker.schemas.client import SchemaClient
 from schemas.eight_bytes import Verdict, doubt_text, is_decoded
 from schemas.errors import RegistryError
-from schemas.framing import SchemaKey, frame_of, name_of
+from schemas.framing import KEY_HEADER, NUMBER_BYTES, PREFIX_BYTES, VALUE_HEADER, SchemaKey, frame_of, name_of
 from schemas.subjects import subject_of
 from wire.errors import RefusedError
 from wire.records import Record
 
-RECORDS_AT_ONCE: Final = 500
+RECORDS_AT_ONCE: Final = 1000
+BYTES_AT_ONCE: Final = 512 * 1024
+"""About how many stored bytes are decoded together. One schema could otherwise use up `DECODED_BYTES_MAX`, and leave
+nothing for the records of other schemas between its own."""
 DECODED_BYTES_MAX: Final = 4 * 1024 * 1024
 """How much decoded JSON one answer may have. It needs its own limit, because a small payload can expand a lot."""
 
-_Position = tuple[int, bool]
-"""Identifies a key or value in a list of records: the record's index, and True for the key or False for the value."""
+_payload_of: Final = itemgetter(slice(PREFIX_BYTES, None))
 
 
 class _Kind(NamedTuple):
@@ -38,6 +42,22 @@ class _Kind(NamedTuple):
     schema: SchemaKey
     is_key: bool
     may_be_number: bool
+
+
+class _Payloads(NamedTuple):
+    """The keys or values of one kind: the indexes of their records, and their bytes without the schema's name."""
+
+    indexes: Sequence[int]
+    contents: list[bytes]
+
+
+class _Results(NamedTuple):
+    """What has become of the first payloads of one kind: each is JSON, or the reason why it was not decoded."""
+
+    kind: _Kind
+    known: KnownSchema | None
+    indexes: Sequence[int]
+    converted: list[bytes | str]
 
 
 class RecordDecoder:
@@ -52,17 +72,20 @@ class RecordDecoder:
     def is_full(self) -> bool:
         return self._left_bytes <= 0
 
-    async def decode_first(self, topic: str, runs: RecordRuns, next_offset: int) -> tuple[RecordRuns, int]:
-        """Decode the first records, until `DECODED_BYTES_MAX` is used up. Return them, and the next offset to read."""
-        decoded: RecordRuns = []
-        for timestamp_type, records in runs:
-            done: list[Record] = []
-            while len(done) < len(records) and not self.is_full:
-                done += await self._decode(topic, records[len(done) : len(done) + RECORDS_AT_ONCE])
-            decoded += [(timestamp_type, done)] if done else []
-            if len(done) < len(records):
-                return decoded, records[len(done)].offset
-        return decoded, next_offset
+    async def decode_first(self, topic: str, columns: RecordColumns) -> int:
+        """Decode the first records in place, until `DECODED_BYTES_MAX` is used up. Return how many are done."""
+        stored_bytes = sum(map(len, filter(None, columns.keys))) + sum(map(len, filter(None, columns.values)))
+        count = max(1, min(RECORDS_AT_ONCE, BYTES_AT_ONCE * len(columns) // max(stored_bytes, 1)))
+        decodings: dict[Decoding, int] = {}
+        done = 0
+        while done < len(columns) and not self.is_full:
+            portion = columns.part(done, done + count)
+            found, portion_done = await self._decode(topic, portion)
+            for results in found:
+                _apply(results, columns, range(done, done + portion_done), decodings)
+            done += portion_done
+        columns.decodings = list(decodings)
+        return done
 
     async def decode_all(self, topic: str, runs: RecordRuns) -> AsyncGenerator[RecordRuns]:
         """Decode all records, and yield them in portions of limited size.
@@ -74,38 +97,26 @@ class RecordDecoder:
             while start < len(records):
                 self._left_bytes = DECODED_BYTES_MAX
                 held_bytes = request_bytes().answer_bytes
-                done = await self._decode(topic, records[start : start + RECORDS_AT_ONCE])
-                start += len(done)
-                yield [(timestamp_type, done)]
+                columns = RecordColumns.of([(timestamp_type, records[start : start + RECORDS_AT_ONCE])])
+                done = await self.decode_first(topic, columns)
+                start += done
+                yield [(timestamp_type, columns.part(0, done).marked().records())]
                 request_bytes().set_answer(held_bytes)
 
-    async def _decode(self, topic: str, records: list[Record]) -> list[Record]:
-        """Decode the records until the byte limit is used up, and return those that are done: at least the first."""
-        payloads: dict[_Kind, dict[_Position, bytes]] = {}
-        for index, (_, _, key, value, headers) in enumerate(records):
-            for content, is_key in ((key, True), (value, False)):
-                if content is None or not (headers or content[:1] == b"\0"):
-                    continue  # this spares a plain key the call below
-                if (frame := frame_of(content, headers, is_key=is_key)) is not None:
-                    kind = _Kind(frame.schema, is_key, frame.may_be_number)
-                    payloads.setdefault(kind, {})[index, is_key] = frame.payload
+    async def _decode(self, topic: str, columns: RecordColumns) -> tuple[list[_Results], int]:
+        """Decode until the byte limit is used up. Return the results, and how many records are done: at least one."""
+        payloads = _payloads_in(columns, is_key=True) | _payloads_in(columns, is_key=False)
+        if not payloads:
+            return [], len(columns)
         try:
-            results = await self._convert(topic, records, payloads)
+            return await self._convert(topic, payloads, len(columns))
         except RefusedError as refused:
             raise from_refusal(refused) from None
         except OutcomeUnknownError as unknown:
             raise from_unknown_outcome(unknown) from None
-        # The records are decoded schema by schema, so the result ends at the first record that is not complete.
-        left = (index for some in payloads.values() for index, is_key in some if (index, is_key) not in results)
-        return [
-            Record(offset, time_ms, results.get((index, True), key), results.get((index, False), value), headers)
-            for index, (offset, time_ms, key, value, headers) in enumerate(records[: min(left, default=len(records))])
-        ]
 
-    async def _convert(
-        self, topic: str, records: list[Record], payloads: dict[_Kind, dict[_Position, bytes]]
-    ) -> dict[_Position, bytes]:
-        results: dict[_Position, bytes] = {}
+    async def _convert(self, topic: str, payloads: dict[_Kind, _Payloads], done: int) -> tuple[list[_Results], int]:
+        """Do `_decode` for `done` records, kind by kind. The result ends at the first record that is not complete."""
         try:
             schemas = await self._readable_schemas(topic, payloads)
             unknown = "does not exist, or this client may not read it"
@@ -113,29 +124,28 @@ class RecordDecoder:
             schemas = {}
             unknown = f"cannot be used: {error.message}"
         verdicts = await self._verdicts(topic, payloads, schemas)
-        for kind, some in payloads.items():
-            first_index, _ = next(iter(some))
-            if self.is_full and first_index > 0:
-                break
-            stored = [(records[index].key if is_key else records[index].value) or b"" for index, is_key in some]
+        found: list[_Results] = []
+        for kind, (indexes, contents) in sorted(payloads.items(), key=lambda item: item[1].indexes[0]):
+            if self.is_full and indexes[0] > 0:
+                return found, min(done, indexes[0])
             known = schemas.get(kind.schema)
             verdict = verdicts.get(kind, "schema")
             if verdict == "number":
-                results |= zip(some, stored, strict=True)
                 continue
             if known is None:
-                converted = list[bytes | str]([f"{name_of(kind.schema)} {unknown}"] * len(some))
+                converted = list[bytes | str]([f"{name_of(kind.schema)} {unknown}"] * len(indexes))
             elif not is_decoded(verdict, is_key=kind.is_key):
-                converted = list[bytes | str]([doubt_text(kind.schema, topic)] * len(some))
+                converted = list[bytes | str]([doubt_text(kind.schema, topic)] * len(indexes))
             else:
                 converted = await self._client.converter.convert(
-                    "decode", known.definition, list(some.values()), is_v2=self._is_v2, bytes_max=self._left_bytes
+                    "decode", known.definition, contents, is_v2=self._is_v2, bytes_max=self._left_bytes
                 )
             self._left_bytes -= (size_bytes := sum(map(len, converted)))
             request_bytes().reserve_answer(size_bytes)
-            for position, content, result in zip(some, stored, converted, strict=False):
-                results[position] = _framed(kind.schema, known, content, result)
-        return results
+            found.append(_Results(kind, known, indexes, converted))
+            if len(converted) < len(indexes):
+                done = min(done, indexes[len(converted)])
+        return found, done
 
     async def _readable_schemas(self, topic: str, kinds: Collection[_Kind]) -> dict[SchemaKey, KnownSchema]:
         are_keys = {kind.schema: kind.is_key for kind in kinds}
@@ -184,11 +194,58 @@ async def decode_fetched(client: SchemaClient, topic: str, fetched: Sequence[Fet
         held.release()
 
 
-def _framed(key: SchemaKey, known: KnownSchema | None, stored: bytes, result: bytes | str) -> FramedBytes:
-    framed = FramedBytes(stored if isinstance(result, str) else result)
-    framed.schema_id = key if isinstance(key, int) else (known and known.schema.schema_id) or None
-    if isinstance(result, str) or known is None:
-        framed.error = str(result)
-    else:
-        framed.data_type = DATA_TYPES[known.schema.source.schema_type]
-    return framed
+def _payloads_in(columns: RecordColumns, *, is_key: bool) -> dict[_Kind, _Payloads]:
+    """Return the keys or the values that name a schema, by their kind."""
+    contents = columns.keys if is_key else columns.values
+    headers: Sequence[Sequence[tuple[str, bytes | None]]] = [()] * len(contents)
+    if (KEY_HEADER if is_key else VALUE_HEADER) in columns.header_names:
+        headers = list(columns.headers(lambda name, value: (name, value)))
+    elif not min(filter(None, contents), default=b"").startswith(b"\0"):
+        return {}
+    elif (schema := _only_schema(contents)) is not None:
+        whole = _Payloads(range(len(contents)), list(map(_payload_of, cast("list[bytes]", contents))))
+        return {_Kind(schema, is_key, may_be_number=False): whole}
+    found: dict[_Kind, tuple[list[int], list[bytes]]] = {}
+    for index, content in enumerate(contents):
+        if content is not None and (frame := frame_of(content, headers[index], is_key=is_key)) is not None:
+            indexes, payloads = found.setdefault(_Kind(frame.schema, is_key, frame.may_be_number), ([], []))
+            indexes.append(index)
+            payloads.append(frame.payload)
+    return {kind: _Payloads(*lists) for kind, lists in found.items()}
+
+
+def _only_schema(contents: Contents) -> SchemaKey | None:
+    """Return the schema whose prefix all contents have, as is usual, unless one of them may be a number (C6)."""
+    if not all(contents):
+        return None
+    present = cast("list[bytes]", contents)
+    lowest = min(present)
+    frame = frame_of(lowest, (), is_key=False)
+    # Whatever sorts between two contents with the same prefix has that prefix too.
+    if frame is None or not max(present).startswith(lowest[:PREFIX_BYTES]) or NUMBER_BYTES in map(len, present):
+        return None
+    return frame.schema
+
+
+def _apply(results: _Results, columns: RecordColumns, done: range, decodings: dict[Decoding, int]) -> None:
+    """Put the results for the records `done` into `columns`. `decodings` has the index of each decoding so far."""
+    kind, known, indexes, converted = results
+    contents = columns.keys if kind.is_key else columns.values
+    marks = columns.key_decodings if kind.is_key else columns.value_decodings
+    if not marks:
+        marks += [None] * len(columns)
+    schema_id = kind.schema if isinstance(kind.schema, int) else (known and known.schema.schema_id) or None
+    data_type = None if known is None else DATA_TYPES[known.schema.source.schema_type]
+    decoded = Decoding(data_type, schema_id, None)
+    if len(indexes) == len(converted) == len(done) == indexes[-1] + 1 and str not in map(type, converted):
+        contents[done.start : done.stop] = cast("list[bytes]", converted)
+        marks[done.start : done.stop] = [decodings.setdefault(decoded, len(decodings))] * len(done)
+        return
+    for index, result in zip(indexes, converted, strict=False):
+        if index >= len(done):
+            return
+        if isinstance(result, str):
+            marks[done[index]] = decodings.setdefault(Decoding(None, schema_id, result), len(decodings))
+        else:
+            contents[done[index]] = result
+            marks[done[index]] = decodings.setdefault(decoded, len(decodings))

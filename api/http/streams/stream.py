@@ -13,7 +13,6 @@ import asyncio
 import traceback
 from collections.abc import Callable
 from contextlib import aclosing, suppress
-from functools import partial
 from typing import Annotated, Any, Final, NamedTuple
 
 from aiohttp import web
@@ -32,8 +31,9 @@ from api.http.protocol.sending import check_connected
 from api.http.reads.answer_records import AnswerRecords
 from api.http.reads.batch_records import RecordRuns
 from api.http.reads.leader_reads import EARLIEST, LATEST, READ_ERRORS, Batches
+from api.http.reads.record_columns import RecordColumns
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
-from api.http.reads.record_rendering import DecodedForm, FetchedRecord, Form, convert_records, records_v3
+from api.http.reads.record_rendering import DecodedForm, FetchedRecord, Form
 from api.http.reads.record_shapes import JsonShape
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.reads.tails import PIECE_BYTES, TAILS
@@ -350,7 +350,7 @@ class RecordStream:
         This may stop inside a batch: when the work for one answer is used up, and at a record that can't be read.
         """
         at, batches = piece
-        if not await self._send_in_one_pass(at, batches):
+        if not await self._send_all(at, batches):
             await self._parse_and_send(at, batches)
 
     def _new_answer(self, max_records: int) -> AnswerRecords:
@@ -358,16 +358,16 @@ class RecordStream:
         decoder = self._options.decoder
         return AnswerRecords(in_flight, max_records=min(max_records, MAX_INT32), max_bytes=MAX_INT32, decoder=decoder)
 
-    async def _send_in_one_pass(self, at: int, batches: Batches) -> bool:
+    async def _send_all(self, at: int, batches: Batches) -> bool:
         """Send the records and return True, unless they must be parsed first: to search, decode or skip some."""
-        if self._options.wanted is not None:
+        if self._options.wanted is not None or self._options.decoder is not None:
             return False
         taken = self._new_answer(self._left)
-        found = await taken.take_in_one_pass(batches, JsonShape(self._topic.name, at, self._options.form))
-        if found is None:
+        try:
+            records, following = await taken.take(batches, JsonShape(self._topic.name, at, self._options.form))
+        except ApiError:
             return False
         self._hold(taken.size_bytes)
-        records, following = found
         for start in range(0, len(records), RECORDS_AT_ONCE):
             some = records[start : start + RECORDS_AT_ONCE]
             await self._send_built(at, some, some[-1].offset + 1)
@@ -404,16 +404,16 @@ class RecordStream:
     async def _send_records(self, at: int, runs: RecordRuns) -> None:
         """Send records of one batch. A record that does not fit the format is skipped, with a `gap` event."""
         [(timestamp_type, records)] = runs
-        convert = partial(records_v3, partition=at, form=self._options.form)
+        shape = JsonShape(self._topic.name, at, self._options.form)
         while records:
             records = records[: self._left]
             try:
-                where = self._topic.name, at
-                sent, following = convert_records([(timestamp_type, records)], records[-1].offset + 1, where, convert)
+                sent = shape.build(RecordColumns.of([(timestamp_type, records)]))
             except ApiError as error:
                 following = self._reader.offsets[at] = error.details["next_offset"]
                 await self._send_gap(StreamGap(at, following, error))
             else:
+                following = records[len(sent)].offset if len(sent) < len(records) else records[-1].offset + 1
                 await self._send_built(at, sent, following)
             records = [record for record in records if record.offset >= following]
 

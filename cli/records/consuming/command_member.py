@@ -1,28 +1,26 @@
 """Runs the client's group member (`kraft_log/core/consuming/member.py`) for `kraft consume -g`.
 
 The member sends its requests with the command's login, its warnings become the command's notices, and its errors become
-the command's failures. Its records are converted to the columns that the formatters take.
+the command's failures. It holds its records in the columns that the formatters take.
 """
 
 from __future__ import annotations
 
 import math
 from functools import partial
-from itertools import groupby
-from operator import attrgetter
 from typing import TYPE_CHECKING, Final, Self
 
 from cli.client.command_session import CommandSession, run_or_fail
 from cli.client.http_client import HttpClient
 from cli.records.consuming.piped_records import PipedRecords, prints_to_pipe
 from cli.records.consuming.skipped_records import SkippedRecords
-from cli.records.outputs.record_format import ConsumedRecords
+from cli.records.outputs.record_format import ConsumedRecords, parse_records
 from cli.terminal.failure import ExitCode, Failure, OutputClosed
+from kraft_log.core.consuming.columns import Fields, PartitionColumns
 from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, Reading
 from kraft_log.core.consuming.member import ClientMember
 from kraft_log.core.consuming.member_notices import Notices
 from kraft_log.core.runtimes.blocking_runtime import run
-from kraft_log.records import Header, Record
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -59,10 +57,10 @@ class CommandMember:
             start,
             isolation,
             rebalance_timeout_s or REBALANCE_TIMEOUT_S,
+            schema=decoded is not None,
+            fields_of=partial(_fields_of, decoded),
             name_prefix="kraft-consume",
         )
-        if decoded is not None:
-            reading = reading._replace(schema=True, decode_json=partial(_decode, decoded))
         if not group_id:
             raise Failure("-g needs the name of a group", ExitCode.USAGE)
         self._cluster = CommandSession(HttpClient.of(invocation), ATTEMPT_S)
@@ -95,8 +93,8 @@ class CommandMember:
         """
         self._member.poll_records = None if is_search else max_records
         count = min(max_records or PRINTED_AT_ONCE, PRINTED_AT_ONCE)
-        records = run_or_fail(self._member.take(count, timeout_s=timeout_s or math.inf, awaits_answer=True))
-        return [_columns(*partition, list(some)) for partition, some in groupby(records, _partition_of)]
+        runs = run_or_fail(self._member.take_runs(count, timeout_s=timeout_s or math.inf, awaits_answer=True))
+        return [ConsumedRecords(some.topic, some.partition, *some.columns()) for some in runs]
 
     def mark_printed(self) -> None:
         """Let the member commit the records of the last `take`. Raises OutputClosed if nobody has read them."""
@@ -119,33 +117,7 @@ class _Notices(Notices):
         self._notice(f"kraft: {error['topic']} partition {error['partition']}: {words}")
 
 
-_partition_of: Final = attrgetter("topic", "partition")
-
-
-def _columns(topic: str, partition: int, records: Sequence[Record]) -> ConsumedRecords:
-    offsets, timestamps_ms, keys, values, headers = (
-        list(map(attrgetter(name), records)) for name in ("offset", "timestamp", "key", "value", "all_headers")
-    )
-    if any(headers):
-        headers = [[(header.name, header.value) for header in some] for some in headers]
-    return ConsumedRecords(topic, partition, offsets, timestamps_ms, keys, values, headers)
-
-
-def _decode(decoded: DecodedRecords, body: bytes) -> list[Record]:
-    """Parse a poll's answer for `--decode`. A decoded key or value stays marked as JSON, which the formatters need."""
-    records = []
-    for part in decoded.document(body)["partition_data_list"]:
-        columns = decoded.parse(part["topic_name"], part["partition_id"], part["records"])
-        for record in map(columns.record, range(len(columns))):
-            records.append(  # noqa: PERF401 - a comprehension would be harder to read
-                Record(
-                    topic=record.topic,
-                    partition=record.partition,
-                    offset=record.offset,
-                    timestamp=record.timestamp_ms,
-                    key=record.key,
-                    value=record.value,
-                    all_headers=tuple(Header(name, value) for name, value in record.headers),
-                )
-            )
-    return records
+def _fields_of(decoded: DecodedRecords | None, part: PartitionColumns) -> Fields:
+    parse = parse_records if decoded is None else decoded.parse
+    records = parse(part.topic_name, part.partition_id, part.records)
+    return Fields(records.offsets, records.timestamps_ms, records.keys, records.values, records.headers)

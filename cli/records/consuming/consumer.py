@@ -1,7 +1,7 @@
 """Reads a range of offsets from a topic's partitions, with one long poll for all of them.
 
-A partition with a backlog is fetched as record batches instead, so that neither the node nor the command has to convert
-each record to or from JSON. If such a fetch fails, the error is ignored, because the next poll meets and reports it.
+A partition with a backlog is fetched by itself instead, so that several fetches can be on their way from a far cluster.
+If such a fetch fails, the error is ignored, because the next poll meets and reports it.
 
 Invariants: only records within the range are returned. A position moves only past records that were returned, or past
 records that the cluster has deleted or lost, which is reported. The consumer does not store its positions.
@@ -25,18 +25,18 @@ from cli.records.consuming.skipped_records import SkippedRecords
 from cli.records.outputs.record_format import ConsumedRecords, parse_records
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.offsets import START, Span
+from kraft_log.core.consuming.columns import COLUMNS, PartitionColumns, partition_in, partitions_in
 from kraft_log.core.consuming.read_positions import MAY_BE_RECREATED, NO_END, TOPIC_ID, ReadPositions
 from kraft_log.core.consuming.time_spans import TimeSpans
 from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.protocol.error_codes import DAMAGED
 from kraft_log.core.requests.session import CALLS
+from kraft_log.errors import Refused
 
 if TYPE_CHECKING:
     from cli.records.consuming.decoded_records import DecodedRecords
     from kraft_log.api_types import (
-        ConsumedPartition,
         ConsumeRequest,
-        ConsumeResponse,
         Error,
         PartitionData,
         TimeSpanData,
@@ -46,14 +46,13 @@ if TYPE_CHECKING:
 POLL_RECORDS: Final = 20_000
 POLL_BYTES: Final = 2 << 20
 BACKLOG_RECORDS_MIN: Final = 250
-"""A partition with this many unread records has a backlog: a request for its batches costs less than a JSON poll."""
+"""A partition with this many unread records has a backlog."""
 BACKLOGS_RECORDS_MIN: Final = 10_000
-"""Batches are fetched only once all backlogs add up to this many records, which repays the import of their parser."""
+"""Backlogs are fetched by themselves only once they add up to this many records. One poll can carry fewer."""
 BACKLOG_BYTES: Final = 1 << 20
 FAR_BACKLOG_BYTES: Final = 2 << 20
 """The largest fetch from a far cluster. It is the most that a node returns of one partition."""
 FAR_FETCHES_MAX: Final = 16
-RECORD_BATCH: Final = "application/vnd.kafka.recordbatch"
 ATTEMPT_S: Final = 5.0
 """How long the client waits beyond a long poll's own timeout before it tries the next node."""
 AHEAD_TIMEOUT_S: Final = 10.0
@@ -120,7 +119,8 @@ class TopicConsumer:
         self._isolation: Literal["read_uncommitted"] | None = (
             None if isolation == READ_COMMITTED else "read_uncommitted"
         )
-        self._decoded = decoded
+        self._format: Literal["schema"] | None = None if decoded is None else "schema"
+        self._parse = parse_records if decoded is None else decoded.parse
         self._resumed = resumed
         self._fetches = ConcurrentRequests(client, first=1, most=FAR_FETCHES_MAX)
         self._fetch_size = TransferSize(least=BACKLOG_BYTES // 4, first=BACKLOG_BYTES, most=FAR_BACKLOG_BYTES)
@@ -139,8 +139,8 @@ class TopicConsumer:
         self.extents: dict[int, Extent] = {}  # for each partition whose leader has reported its offsets
         self._has_read: set[int] = set()  # partitions that have returned records
         self._ahead_since_s: dict[int, float] = {}
-        self._readable_ends: dict[int, int] = {}  # as the last answer had them; none after a failed fetch of batches
-        self._fetches_batches = False
+        self._readable_ends: dict[int, int] = {}  # as the last answer had them; none after a failed fetch
+        self._fetches_backlogs = False
         listed = self._list_partitions()
         self._first_count = self._partitions_count = len(listed)
         self._count_due_s = time.monotonic() + COUNT_AGE_S
@@ -228,9 +228,9 @@ class TopicConsumer:
         offsets = self._positions.offsets
         has_moved = set[int]()
         behind = self._with_backlog(max_records, only)
-        for partition, answer in zip(behind, self._fetches.map(self._fetch_batches, behind), strict=True):
+        for partition, answer in zip(behind, self._fetches.map(self._fetch_backlog, behind), strict=True):
             position = offsets[partition]
-            yield from filter(None, self._take_batches(partition, answer))
+            yield from filter(None, self._take_backlog(partition, answer))
             if offsets.get(partition) == position:
                 # The partition's leader may be gone. Leave the rest to the poll, which waits for all partitions of that
                 # leader at once instead of one after another.
@@ -274,7 +274,7 @@ class TopicConsumer:
         self._count_due_s = time.monotonic() + COUNT_AGE_S
 
     def _with_backlog(self, max_records: int | None, only: int | None) -> list[int]:
-        """Return the partitions that have so many unread records that fetching batches is cheaper than polling JSON."""
+        """Return the partitions that have so many unread records that each gets a request of its own."""
         backlogs: dict[int, int] = {}
         for partition in _chosen(self._positions.offsets, only):
             position = self._positions.offsets[partition]
@@ -284,44 +284,36 @@ class TopicConsumer:
                 backlogs[partition] = unread
         total = sum(backlogs.values())
         # One partition does not show how much all of them have, and to ask them all each time would be quadratic.
-        self._fetches_batches |= only is not None or min(total, max_records or total) >= BACKLOGS_RECORDS_MIN
-        return list(backlogs) if self._fetches_batches and self._decoded is None else []
+        self._fetches_backlogs |= only is not None or min(total, max_records or total) >= BACKLOGS_RECORDS_MIN
+        return list(backlogs) if self._fetches_backlogs else []
 
-    def _fetch_batches(self, partition: int) -> Answer | None:
-        """Fetch one partition's next records as record batches, in any thread. Leave refusals to the next poll."""
+    def _fetch_backlog(self, partition: int) -> Answer | None:
+        """Fetch one partition's next records, in any thread. Leave refusals to the next poll."""
         call = CALLS.fetch_records(
             self.topic,
             partition,
             offset=str(self._positions.offsets[partition]),
             max_bytes=self._fetch_size.bytes if self._client.is_far else BACKLOG_BYTES,
+            format=self._format,
             isolation=self._isolation,
         )
         try:
-            call = call._replace(accept=RECORD_BATCH)
+            call = call._replace(accept=COLUMNS)
             return self._client.request(call, retry=False, patient=True, attempt_s=ATTEMPT_S)
         except (RequestFailure, NoAnswer):
             return None
 
-    def _take_batches(self, partition: int, answer: Answer | None) -> Iterator[ConsumedRecords]:
-        """Yield the records that `_fetch_batches` has got, and move the partition's position."""
-        from cli.records.consuming.batch_reads import UnreadableBatchError, records_in  # noqa: PLC0415 - slow, and only for this
-
+    def _take_backlog(self, partition: int, answer: Answer | None) -> Iterator[ConsumedRecords]:
+        """Yield the records that `_fetch_backlog` has got, and move the partition's position."""
         # Only a successful answer sets the end again. So after a failure the partition has no backlog, and is polled.
         del self._readable_ends[partition]
         if answer is None:
             return
         self._check_topic_id(answer.headers.get(TOPIC_ID))
         self._fetch_size.note(len(answer.body), answer.download_s)
-        try:
-            for records in records_in(answer.body, self.topic, partition):
-                yield self._take(records, records.offsets[-1] + 1)
-                if partition not in self._positions.offsets:
-                    return
-        except UnreadableBatchError:
-            return
-        headers = answer.headers
-        self._positions.advance(partition, int(headers["stream-next-offset"]))
-        self._note_end(partition, int(headers["high-watermark"]), int(headers["last-stable-offset"]))
+        part = partition_in(answer)
+        self._note_end(partition, part.high_watermark, part.last_stable_offset)
+        yield self._take(self._parse(self.topic, partition, part.records), part.next_offset)
 
     def _note_end(self, partition: int, high_watermark: int, last_stable_offset: int) -> None:
         """Remember up to which offset the partition can be read at the consumer's isolation level."""
@@ -358,16 +350,15 @@ class TopicConsumer:
             "max_poll_records": min(POLL_RECORDS, max_records or POLL_RECORDS),
             "fetch_max_bytes": self._fetch_size.bytes if self._client.is_far else POLL_BYTES,
         }
-        decoded = self._decoded
         retry = wait_ms is not None
         call = CALLS.consume_records(
             self.topic,
             "-",
             request,
             timeout=wait_ms or 0,
-            format=None if decoded is None else "schema",
+            format=self._format,
             isolation=self._isolation,
-        )
+        )._replace(accept=COLUMNS)
         try:
             answer = self._client.request(call, retry=retry, patient=True, attempt_s=ATTEMPT_S)
         except (RequestFailure, NoAnswer) as failure:
@@ -380,17 +371,18 @@ class TopicConsumer:
         self._check_topic_id(answer.headers.get(TOPIC_ID))
         self._fetch_size.note(len(answer.body), answer.download_s)
         pulled: list[ConsumedRecords] = []
-        parse = parse_records if decoded is None else decoded.parse
-        document: ConsumeResponse = answer.document() if decoded is None else decoded.document(answer.body)
-        for part in document["partition_data_list"]:
-            if "records" in part:
-                records = parse(self.topic, part["partition_id"], part["records"])
-                pulled.append(self._take(records, part["next_offset"]))
-                self._note_end(records.partition, part["high_watermark"], part["last_stable_offset"])
-            elif part["error_code"] == DAMAGED:
-                self._skip_damaged(part, notice)
+        try:
+            parts = partitions_in(answer)
+        except Refused as refused:
+            raise Failure(str(refused)) from None
+        for part in parts:
+            if part.error_code is None:
+                pulled.append(self._take(self._parse(self.topic, part.partition_id, part.records), part.next_offset))
+                self._note_end(part.partition_id, part.high_watermark, part.last_stable_offset)
+            elif part.error_code == DAMAGED:
+                self._skip_damaged(_error_of(part), notice)
             else:
-                self._mark_unreadable(part["partition_id"], part["message"], notice)
+                self._mark_unreadable(part.partition_id, part.message, notice)
         return pulled
 
     def _take(self, records: ConsumedRecords, next_offset: int) -> ConsumedRecords:
@@ -471,7 +463,7 @@ class TopicConsumer:
         if self._positions.note_outage(partition, reason, time.monotonic()):
             self._client.next_server()
 
-    def _skip_damaged(self, part: Error | ConsumedPartition, notice: Notice) -> None:
+    def _skip_damaged(self, part: Error, notice: Notice) -> None:
         partition = part["partition_id"]
         next_offset = part["next_offset"]
         position = self._positions.offsets[partition]
@@ -517,6 +509,14 @@ def _chosen(partitions: Collection[int], only: int | None) -> list[int]:
     if only is None:
         return list(partitions)
     return [only] if only in partitions else []
+
+
+def _error_of(part: PartitionColumns) -> Error:
+    error: Error = {"error_code": DAMAGED, "message": part.message}
+    error |= {"partition_id": part.partition_id, "next_offset": part.next_offset}
+    if part.cause is not None:
+        error["cause"] = part.cause
+    return error
 
 
 def _why_without_offsets(entry: PartitionData) -> str:

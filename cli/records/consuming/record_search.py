@@ -6,7 +6,9 @@ was written with a schema is searched as its JSON, also if it is printed as it i
 
 from collections import Counter
 from collections.abc import Callable
-from itertools import compress
+from dataclasses import replace
+from functools import partial
+from itertools import chain, compress
 from operator import not_
 from typing import Final
 
@@ -19,6 +21,7 @@ from cli.records.consuming.decoded_records import DecodedRecords
 from cli.records.consuming.point_offsets import is_unreadable_offset
 from cli.records.outputs.record_format import ConsumedRecords, JsonBytes
 from cli.terminal.failure import Failure
+from kraft_log.core.consuming.columns import COLUMNS, partition_in
 from kraft_log.core.requests.session import CALLS
 from schemas.framing import Frame, frame_of
 from wire.records import Record
@@ -27,6 +30,8 @@ PAGE_RECORDS: Final = 10_000
 SCANNED_RECORDS: Final = 100
 """How many records one scan of their bytes can rule out, before they are tested one by one."""
 _OPTIONS: Final = {"contains": "--contains", "json": "--field", "header": "--header"}
+_new_record: Final[Callable[[tuple[object, ...]], Record]] = partial(tuple.__new__, Record)
+"""Makes a `Record` from its fields without a call of Python code."""
 
 
 class RecordSearch:
@@ -50,19 +55,22 @@ class RecordSearch:
 
     def select(self, records: ConsumedRecords, *, are_decoded: bool) -> ConsumedRecords:
         """Return the records that match. Raises Failure if the cluster does not respond."""
-        searched = _rows(records)
-        if not are_decoded:
-            searched = [self._as_json(records, record) if self._has_schema(record) else record for record in searched]
+        has_schemas = records.may_name_schemas()
+        searched = self._with_json(records) if has_schemas and not are_decoded else records
         are_wanted: list[bool] = []
         for start in range(0, len(searched), SCANNED_RECORDS):
             some = searched[start : start + SCANNED_RECORDS]
-            are_wanted += (
-                map(self._filter.matches, some) if self._filter.may_match(_joined(some)) else [False] * len(some)
-            )
-        if (self._criteria.key, self._criteria.json) != (None, None):
-            left_out = compress(searched, map(not_, are_wanted))
+            may_match = self._filter.may_match(_joined(some))
+            are_wanted += map(self._filter.matches, _rows(some)) if may_match else [False] * len(some)
+        if has_schemas and (self._criteria.key, self._criteria.json) != (None, None):
+            left_out = compress(_rows(searched), map(not_, are_wanted))
             self.untested_counts[records.topic] += sum(map(self._is_untested, left_out))
         return records.select(are_wanted)
+
+    def _with_json(self, records: ConsumedRecords) -> ConsumedRecords:
+        """Return the records with the searched keys and values as a node decodes them."""
+        rows = [self._as_json(records, row) if self._has_schema(row) else row for row in _rows(records)]
+        return replace(records, keys=[row.key for row in rows], values=[row.value for row in rows])
 
     def _is_untested(self, record: Record) -> bool:
         if self._criteria.json is not None and _frame(record.value, record, is_key=False):
@@ -94,7 +102,7 @@ class RecordSearch:
             isolation="read_uncommitted",
         )
         try:
-            answer = self._client.request(call, patient=True)
+            answer = self._client.request(call._replace(accept=COLUMNS), patient=True)
         except RequestFailure as failure:
             if not is_unreadable_offset(failure):
                 raise
@@ -102,7 +110,7 @@ class RecordSearch:
                 f"{topic} partition {partition}: offset {offset} was deleted or damaged before it could be decoded for "
                 "the search: run this again"
             ) from None
-        page = self._decoded.parse(topic, partition, self._decoded.document(answer.body)["records"])
+        page = self._decoded.parse(topic, partition, partition_in(answer).records)
         self._page = {(topic, partition, record.offset, record.timestamp_ms): record for record in _rows(page)}
 
 
@@ -113,14 +121,13 @@ def _frame(content: bytes | None, record: Record, *, is_key: bool) -> Frame | No
     return frame_of(content, record.headers, is_key=is_key)
 
 
-def _joined(records: list[Record]) -> bytes:
-    parts = [record.key for record in records] + [record.value for record in records]
-    for record in records:
-        for name, value in record.headers:
-            parts += name.encode(errors="replace"), value
+def _joined(records: ConsumedRecords) -> bytes:
+    parts = [*records.keys, *records.values]
+    for name, value in chain.from_iterable(records.headers):
+        parts += name.encode(errors="replace"), value
     return b"\0".join(filter(None, parts))
 
 
 def _rows(records: ConsumedRecords) -> list[Record]:
-    headers = map(tuple, records.headers)
-    return list(map(Record, records.offsets, records.timestamps_ms, records.keys, records.values, headers))
+    columns = records.offsets, records.timestamps_ms, records.keys, records.values, map(tuple, records.headers)
+    return list(map(_new_record, zip(*columns, strict=True)))

@@ -6,7 +6,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from kraft_log.api_types import ConsumedPartition, Error
+    from kraft_log.api_types import Error
 
 # By the `cause` of error 50002: what is said when the offsets are skipped, and at the end of the command.
 _WORDS: Final = {
@@ -23,7 +23,7 @@ class SkippedRecords:
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
 
-    def add(self, first: int, error: Error | ConsumedPartition) -> str:
+    def add(self, first: int, error: Error) -> str:
         """Count the offsets from `first` to the error's `next_offset`; returns the notice for the user."""
         at_once, at_end = _WORDS.get(error.get("cause"), _WORDS[None])
         self._counts[at_end] += error["next_offset"] - first

@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import chain, compress, repeat
 from json.encoder import encode_basestring
-from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from cli.terminal.plain_text import printable_lines
@@ -22,7 +21,7 @@ from cli.terminal.rendering import escape_late_controls, json_text
 from schemas.framing import KEY_HEADER, VALUE_HEADER
 
 if TYPE_CHECKING:
-    from kraft_log.api_types import FetchedData, FetchedRecord
+    from kraft_log.core.consuming.columns import Columns
 
 Contents = Sequence[bytes | None]
 Headers = Sequence[tuple[str, bytes | None]]
@@ -241,24 +240,8 @@ def json_value(content: bytes | None) -> Any:
         return {"base64": base64.b64encode(content).decode()}
 
 
-def parse_records(topic: str, partition: int, records: Sequence[FetchedRecord]) -> ConsumedRecords:
-    """Parse the records of one partition in an answer of the HTTP API."""
-    offsets, timestamps_ms, keys, values, headers = (
-        list(map(itemgetter(name), records)) for name in ("offset", "timestamp", "key", "value", "headers")
-    )
-    if any(headers):
-        headers = [[(header["name"], _decode_base64(header["value"])) for header in some] for some in headers]
-    keys = list(map(_data, keys)) if any(keys) else keys
-    values = list(map(_data, values))
-    return ConsumedRecords(topic, partition, offsets, timestamps_ms, keys, values, headers)
-
-
-def _data(data: FetchedData | None) -> bytes | None:
-    if data is None or data["data"] is None:
-        return None
-    text: str = data["data"]
-    return text.encode() if data["type"] == "STRING" else base64.b64decode(text)
-
-
-def _decode_base64(text: str | None) -> bytes | None:
-    return None if text is None else base64.b64decode(text)
+def parse_records(topic: str, partition: int, columns: Columns) -> ConsumedRecords:
+    """Convert the records of one partition in a node's response."""
+    headers = columns.by_record(zip(columns.header_names, columns.header_values, strict=True))
+    fields = columns.all_offsets(), columns.timestamps, columns.keys, columns.values, headers
+    return ConsumedRecords(topic, partition, *fields)

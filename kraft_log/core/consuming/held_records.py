@@ -6,34 +6,52 @@ Invariants:
 - The records of a partition are handed out in their order, and only finished records are offered for a commit.
 - Once a rebalance waits for the member, no further record is handed out, unless the application may need more records
   to reach its own commit (G5).
+- A loop may take the next records by itself, without the lock (`lend`). Whatever reads or changes the state first ends
+  that loan, and books the records that were taken. So a loan changes nothing in what is committed.
 """
 
 from __future__ import annotations
 
+import sys
 from collections import deque
-from typing import TYPE_CHECKING, TypeAlias
+from itertools import repeat, starmap
+from operator import call
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kraft_log._mutex import check_not_held, new_mutex
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
 
+    from kraft_log.core.consuming.runs import Run
     from kraft_log.records import Record
 
 Partition: TypeAlias = tuple[str, int]
 Ranges: TypeAlias = dict[Partition, tuple[int, int]]
 """The finished but uncommitted records of each partition: their first offset, and the offset after the last."""
+LOAN_RECORDS_MAX: Final = 1000
+"""A loan costs a little for each lent record, also if it ends before that record is taken."""
+_has_gil: Final = getattr(sys, "_is_gil_enabled", lambda: True)
+
+
+class _Loan(NamedTuple):
+    """The first records of the next polled run, which a loop takes by itself. It needs a ticket for each record."""
+
+    records_count: int
+    tickets: Iterator[str]
+    unused: list[str]
+    """The tickets that were taken back."""
 
 
 class HeldRecords:
     """The state that the application shares with the member's background work. Any thread may call its methods."""
 
     def __init__(self, *, auto_commit: bool) -> None:
-        self.polled: deque[Record] = deque()
-        self.in_hand: Sequence[Record] = ()
-        self.finished: Ranges = {}
-        self.must_release = False
-        """Whether the group is rebalancing, and waits until this member gives up its partitions."""
+        self._polled: deque[Run] = deque()
+        self._in_hand: Sequence[Run] = ()
+        self._finished: Ranges = {}
+        self._must_release = False
+        self._loan: _Loan | None = None
         self.is_in_batch = False
         """Whether an atomic batch is open. Records are then committed only together with that batch."""
         self.is_void = False
@@ -47,6 +65,32 @@ class HeldRecords:
         self._skipped: dict[Partition, list[int]] = {}
         """The first offset of each skipped range, damaged or deleted, that no finished record follows yet."""
         self._mutex = new_mutex()
+
+    @property
+    def polled(self) -> deque[Run]:
+        self._end_loan()
+        return self._polled
+
+    @property
+    def in_hand(self) -> Sequence[Run]:
+        self._end_loan()
+        return self._in_hand
+
+    @property
+    def finished(self) -> Ranges:
+        self._end_loan()
+        return self._finished
+
+    @property
+    def must_release(self) -> bool:
+        """Whether the group is rebalancing, and waits until this member gives up its partitions."""
+        return self._must_release
+
+    @must_release.setter
+    def must_release(self, is_due: bool) -> None:
+        with self._mutex:
+            self._end_loan()
+            self._must_release = is_due
 
     @property
     def is_empty(self) -> bool:
@@ -63,98 +107,121 @@ class HeldRecords:
         """Raise RuntimeError in a signal handler that has interrupted a change of these records."""
         check_not_held(self._mutex)
 
-    def add(self, records: Sequence[Record]) -> None:
-        """Queue the records of a poll."""
+    def add(self, runs: Sequence[Run]) -> None:
+        """Queue the records of a poll. No run may be empty."""
         with self._mutex:
-            self.polled.extend(records)
+            self.polled.extend(runs)
 
     def add_gap(self, partition: Partition, first: int) -> None:
         """Remember that the member has skipped a damaged or deleted range that begins at the offset `first`."""
         with self._mutex:
+            self._end_loan()
             self._skipped.setdefault(partition, []).append(first)
 
-    def take(self, count: int, *, takes_fewer: bool) -> Sequence[Record]:
+    def take(self, count: int, *, takes_fewer: bool) -> Sequence[Run]:
         """Hand out the next `count` records, or with `takes_fewer` as many as there are. The result may be empty."""
         with self._mutex:
             polled = self.polled
-            if not polled or (self.must_release and not self.awaits_commit):
+            if not polled or (self._must_release and not self.awaits_commit):
                 return ()
-            if len(polled) < count and not (takes_fewer or self.must_release):
-                return ()
+            taken: list[Run] = []
+            rest: list[Run] = []
+            for run in polled:
+                if len(run) >= count:
+                    taken.append(run.part(0, count))
+                    rest = [run.part(count)] if len(run) > count else []
+                    break
+                taken.append(run)
+                count -= len(run)
+            else:
+                if not (takes_fewer or self._must_release):
+                    return ()
             if self._auto_commit and not self.is_in_batch:
                 self.is_void = False
-            if count == 1:  # the usual case, in which a comprehension would be the largest cost
-                self.in_hand = (polled.popleft(),)
-            else:
-                self.in_hand = [polled.popleft() for _ in range(min(count, len(polled)))]
-            return self.in_hand
+            # The exception of a signal handler must not come between these changes, so they are one call into C.
+            changes = [(setattr, self, "_in_hand", taken), *[(polled.popleft,)] * len(taken), (polled.extendleft, rest)]
+            deque(starmap(call, changes), maxlen=0)
+            return taken
 
-    def advance(self) -> Record | None:
-        """Finish the record in hand and hand out the next, as `finish` and `take(1)` do, but in far fewer steps.
+    def lend(self) -> Iterator[Record]:
+        """Return an iterator over the next records in the run of the one record in hand, for a loop to take.
 
-        It does so only if that record continues the finished ones of its partition, and nothing else needs attention.
-        Otherwise it changes nothing, and returns None.
+        Each step of it counts as `finish` and `take(1)`. It ends as soon as anything else uses this object, and it is
+        empty if something needs attention.
         """
         with self._mutex:
             polled = self.polled
-            if len(self.in_hand) != 1 or not polled or self.must_release or self.is_void or self._skipped:
-                return None
-            done = self.in_hand[0]
+            if len(self._in_hand) != 1 or not polled or self._must_release or self.is_void or not _has_gil():
+                return iter(())
+            [done] = self._in_hand
+            run = polled[0]
             partition = done.topic, done.partition
-            span = self.finished.get(partition)
-            if span is None or done.offset < span[1]:
-                return None
+            _, finished_end = self._finished.get(partition, (0, 0))
+            is_usual = len(done) == 1 and done.offset >= finished_end and partition not in self._skipped
+            if not is_usual or run.fields is not done.fields:
+                return iter(())
+            count = min(len(run), LOAN_RECORDS_MAX)
+            self._loan = _Loan(count, repeat(run.topic, count), [])
+            return run.part(0, count).records(self._loan.tickets)
+
+    def _end_loan(self) -> None:
+        """Book the records that the loop has taken: the last one is in hand, and those before it are finished.
+
+        If the exception of a signal handler interrupts this method, the next call does all of it again.
+        """
+        if self._loan is None:
+            return
+        with self._mutex:
+            loan: _Loan | None = self._loan
+            if loan is None:
+                return
+            loan.unused.extend(loan.tickets)  # one call into C, during which the GIL keeps the loop from taking any
+            if not (count := loan.records_count - len(loan.unused)):
+                self._loan = None
+                return
+            [done] = self._in_hand
+            run = self._polled[0]
+            partition = run.topic, run.partition
+            first, _ = self._finished.get(partition, (done.offset, 0))
+            end = run.part(0, count - 1).next_offset if count > 1 else done.next_offset
+            in_hand = [run.part(count - 1, count)]
+            rest = run.part(count)
             # These lines make no call, so the exception of a signal handler can't come between them.
-            self.finished[partition] = span[0], done.offset + 1
-            record = polled[0]
-            self.in_hand = (record,)
-            del polled[0]
-            return record
+            self._finished[partition] = first, end
+            self._in_hand = in_hand
+            self._polled[0] = rest
+            if rest.start == rest.end:
+                del self._polled[0]
+            self._loan = None
 
     def finish(self) -> None:
         """Mark the records in hand as finished."""
         with self._mutex:
-            for earliest, latest in self._stretches_in_hand():
-                partition = earliest.topic, earliest.partition
-                start = self._start_of(earliest) if self._skipped else earliest.offset
-                first, end = self.finished.get(partition, (start, start))
+            for run in self.in_hand:
+                partition = run.topic, run.partition
+                start = self._start_of(run) if self._skipped else run.offset
+                first, end = self._finished.get(partition, (start, start))
                 # The member has lost the partition and got it back, so it has begun again at the committed offset.
-                if earliest.offset < end:
+                if run.offset < end:
                     first = start
                     self.is_void = self.is_in_batch
-                self.finished[partition] = first, latest.offset + 1
-            self.in_hand = ()
+                self._finished[partition] = first, run.next_offset
+            self._in_hand = ()
 
-    def _stretches_in_hand(self) -> Iterator[tuple[Record, Record]]:
-        """Yield the first and the last record of each stretch that has one partition and rising offsets.
-
-        While the member knows of a gap, each record is a stretch of its own, because the gap may lie before it.
-        """
-        if not self.in_hand:
-            return
-        earliest = latest = self.in_hand[0]
-        for record in self.in_hand[1:]:
-            is_same_partition = record.partition == latest.partition and record.topic == latest.topic
-            if not is_same_partition or record.offset <= latest.offset or self._skipped:
-                yield earliest, latest
-                earliest = record
-            latest = record
-        yield earliest, latest
-
-    def _start_of(self, record: Record) -> int:
-        """Return the record's offset, or the start of the gap before it, which an atomic commit must cover too."""
-        partition = record.topic, record.partition
+    def _start_of(self, run: Run) -> int:
+        """Return the run's offset, or the start of the gap before it, which an atomic commit must cover too."""
+        partition = run.topic, run.partition
         skipped = self._skipped.pop(partition, [])
-        if later := [first for first in skipped if first > record.offset]:
+        if later := [first for first in skipped if first >= run.next_offset]:
             self._skipped[partition] = later
-        return min([record.offset, *skipped])
+        return min([run.offset, *skipped])
 
     def put_back(self) -> None:
         """Make the records in hand the next ones to be handed out. An open atomic batch decides about them itself."""
         with self._mutex:
             if not self.is_in_batch:
                 self.polled.extendleft(reversed(self.in_hand))
-                self.in_hand = ()
+                self._in_hand = ()
 
     def ranges(self) -> Ranges:
         """Return all finished records."""
@@ -165,9 +232,7 @@ class HeldRecords:
         """Return the offset after the last polled record, for each partition that has uncommitted records."""
         with self._mutex:
             ends = {partition: end for partition, (_, end) in self.finished.items()}
-            return ends | {
-                (record.topic, record.partition): record.offset + 1 for record in (*self.in_hand, *self.polled)
-            }
+            return ends | {(run.topic, run.partition): run.next_offset for run in (*self.in_hand, *self.polled)}
 
     def ranges_due(self) -> Ranges:
         """Return the finished records that the member may commit by itself."""
@@ -205,11 +270,11 @@ class HeldRecords:
             return partitions is not None and partition not in partitions
 
         with self._mutex:
-            in_hand = [record for record in self.in_hand if stays((record.topic, record.partition))]
+            in_hand = [run for run in self.in_hand if stays((run.topic, run.partition))]
             finished = {partition: span for partition, span in self.finished.items() if stays(partition)}
             self.is_void |= len(in_hand) < len(self.in_hand) or (self.awaits_commit and finished != self.finished)
             self.losses_count += finished != self.finished
-            self.in_hand = in_hand
-            self.finished = finished
-            self.polled = deque(record for record in self.polled if stays((record.topic, record.partition)))
+            self._in_hand = in_hand
+            self._finished = finished
+            self._polled = deque(run for run in self._polled if stays((run.topic, run.partition)))
             self._skipped = {partition: firsts for partition, firsts in self._skipped.items() if stays(partition)}

@@ -16,13 +16,15 @@ from __future__ import annotations
 import contextlib
 import math
 import os
+import weakref
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kraft_log._clock import monotonic
+from kraft_log._clock import monotonic, present_clock
 from kraft_log._durations import in_seconds
 from kraft_log.core.consuming.held_records import HeldRecords
 from kraft_log.core.consuming.instance import Instance
 from kraft_log.core.consuming.member_notices import Notices
+from kraft_log.core.consuming.runs import records_of
 from kraft_log.core.producing.gathering import check_not_gathering, gathering_call
 from kraft_log.core.protocol.error_codes import (
     DAMAGED,
@@ -38,11 +40,12 @@ from kraft_log.errors import KraftError, OutcomeUnknown, Unavailable
 
 if TYPE_CHECKING:
     import datetime as dt
-    from collections.abc import Awaitable, Sequence
+    from collections.abc import Awaitable, Iterator, Sequence
 
     from kraft_log.api_types import AtomicBatchRequestEntry, AtomicBatchResponse, ConsumedOffsets, Error, PositionReset
     from kraft_log.core.consuming.held_records import Partition, Ranges
     from kraft_log.core.consuming.instance import Cluster, Reading
+    from kraft_log.core.consuming.runs import Run
     from kraft_log.core.producing.writers import Writers
     from kraft_log.records import Record
 
@@ -54,7 +57,7 @@ A new coordinator waits at least 6 s for the members of the old one. So a member
 before another member gets its partitions.
 """
 POLL_S: Final = 1.0
-POLL_RECORDS: Final = 10_000
+POLL_RECORDS: Final = 30_000
 FAR_POSITIONS_S: Final = 10.0
 """How often a far member that keeps getting records spends a round trip on `_commit_positions`."""
 POLL_INTERVAL_S: Final = 0.2
@@ -67,6 +70,17 @@ LAST_COMMIT_S: Final = 20.0
 """How long it tries to commit while nodes answer, as when a new coordinator loads. Kubernetes kills after 30 s."""
 _NEEDS_NEW_INSTANCE: Final = frozenset({INSTANCE_NOT_FOUND, TOPIC_NOT_FOUND})
 """The errors of a poll or a commit after which the member joins again. A new instance waits for a missing topic."""
+_members: Final[weakref.WeakSet[ClientMember]] = weakref.WeakSet()
+
+
+def _stop_lending() -> None:
+    """Send a forked child to `take_runs`, which refuses it. To ask for the process id would slow each record down."""
+    for member in _members:
+        member.stop_lending()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_stop_lending)
 
 
 def checked_wait_s(name: str, wait: float | dt.timedelta) -> float:
@@ -135,6 +149,11 @@ class ClientMember:
         self._holder: Holder | None = None
         self._loop: object = None
         """The iterator of the loop that has taken the records in hand, or None if no loop has taken them."""
+        self._lent: Iterator[Record] = iter(())
+        """The next records, which the caller of the last `take_one` gets until `_lent_until_s` on `_clock`."""
+        self._lent_until_s = -math.inf
+        self._clock = present_clock()
+        _members.add(self)
         self._step: Background[None] | None = None
         """The background work that gets the next records, until a `take` has seen its result."""
         self._left = self.runtime.signal()
@@ -155,7 +174,12 @@ class ClientMember:
     def stop(self) -> None:
         """End the wait for records, and all waits for an unreachable cluster. A signal handler may call this."""
         self._is_hurried = True
+        self.stop_lending()
         self._instance.keeps_trying = False
+
+    def stop_lending(self) -> None:
+        """Make `take_at_once` return None, so that the next record needs all checks of `take_runs`."""
+        self._lent_until_s = -math.inf
 
     # ---- entering and leaving
 
@@ -189,6 +213,7 @@ class ClientMember:
             self.end_loop()
             self._held.finish()
         self._left.set()
+        self.stop_lending()
         try:
             await self._await_leaving()
         except KraftError:
@@ -226,18 +251,35 @@ class ClientMember:
     # ---- the application's records
 
     def take_at_once(self, loop: object = None, holder: Holder | None = None) -> Record | None:
-        """Do `take` for one record in the usual case, without a coroutine. In any other case return None.
+        """Do `take_one` in the usual case, without a coroutine. In any other case return None.
 
         Usually the caller is the one that took the last record, and the next record is waiting.
         """
-        if loop is not self._loop or holder is not self._holder or self._is_hurried or self._left.is_set():
+        is_usual = loop is self._loop and holder is self._holder and self._clock() < self._lent_until_s
+        return next(self._lent, None) if is_usual and not gathering_call.get() else None
+
+    async def take_one(
+        self, *, timeout_s: float = math.inf, holder: Holder | None = None, loop: object = None
+    ) -> Record | None:
+        """Do `take_runs` for one record, and have the following records ready for `take_at_once`."""
+        if not (runs := await self.take_runs(timeout_s=timeout_s, holder=holder, loop=loop)):
             return None
-        now_s = monotonic()
-        if now_s >= self._instance.confirmed_s + CONFIRMED_S or (holder is not None and now_s >= self._commit_due_s):
-            return None
-        return self._held.advance() if os.getpid() == self._pid and not gathering_call.get() else None
+        [record] = records_of(runs)
+        self._lent = self._held.lend()
+        self._clock = present_clock()
+        until_s = self._instance.confirmed_s + CONFIRMED_S
+        self._lent_until_s = until_s if holder is None else min(until_s, self._commit_due_s)
+        if self.is_stopped:  # checked last, because a signal handler may stop the member between any two lines
+            self.stop_lending()
+        return record
 
     async def take(
+        self, count: int, *, fill_s: float, holder: Holder | None = None, loop: object = None
+    ) -> list[Record]:
+        """Do `take_runs`, and return the records."""
+        return records_of(await self.take_runs(count, fill_s=fill_s, holder=holder, loop=loop))
+
+    async def take_runs(
         self,
         count: int = 1,
         *,
@@ -246,7 +288,7 @@ class ClientMember:
         awaits_answer: bool = False,
         holder: Holder | None = None,
         loop: object = None,
-    ) -> Sequence[Record]:
+    ) -> Sequence[Run]:
         """Mark the records in hand as finished, and wait for up to `count` more. The caller must not change the result.
 
         Once there is a record, it waits up to `fill_s` for the others. The result is empty if the member is stopped, or

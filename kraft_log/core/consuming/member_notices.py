@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from kraft_log.api_types import Error, PositionReset
-    from kraft_log.records import Record
+    from kraft_log.core.consuming.runs import Run
 
 REPEATS_MAX: Final = 10
 """How many unconfirmed records are named one by one. A program that breaks in every loop must not flood its log."""
@@ -57,7 +57,7 @@ class Notices:
         else:
             self.warn(f"offset {offset} is beyond the end of {partition}; resuming at {next_offset}")
 
-    def warn_of_unconfirmed(self, records: Sequence[Record]) -> None:
+    def warn_of_unconfirmed(self, records: Sequence[Run]) -> None:
         """Say that these records come again, because the application may have failed to process them."""
         self._unconfirmed_count += 1
         if self._unconfirmed_count > REPEATS_MAX and monotonic() < self._unconfirmed_s + REPEAT_PAUSE_S:
@@ -69,11 +69,12 @@ class Notices:
             " the loop."
         )
 
-    def warn_of_abandoned(self, records: Sequence[Record], error: BaseException | None) -> None:
+    def warn_of_abandoned(self, records: Sequence[Run], error: BaseException | None) -> None:
         """Say that these records will come again, because the task that held them has raised `error`."""
         self.warn(f"not committing {_name(records)}, because the task that worked on it has failed", error)
 
 
-def _name(records: Sequence[Record]) -> str:
+def _name(records: Sequence[Run]) -> str:
     first = f"offset {records[0].offset} of {records[0].topic}-{records[0].partition}"
-    return f"the record at {first}" if len(records) == 1 else f"the batch of {len(records)} records from {first} on"
+    count = sum(map(len, records))
+    return f"the record at {first}" if count == 1 else f"the batch of {count} records from {first} on"

@@ -18,7 +18,7 @@ import math
 import warnings
 from collections import deque
 from collections.abc import Mapping
-from itertools import chain, islice
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Protocol, TypeAlias, TypeVar
 
 import msgspec
@@ -26,16 +26,16 @@ from msgspec import Raw, Struct
 
 from kraft_log._clock import monotonic
 from kraft_log.core.consuming.bookmark import LOSS_MARK, Bookmark
+from kraft_log.core.consuming.columns import COLUMNS, PartitionColumns, partition_in, partitions_in
 from kraft_log.core.consuming.read_positions import MAY_BE_RECREATED, NO_END, TOPIC_ID, ReadPositions
 from kraft_log.core.consuming.time_spans import TimeSpans, milliseconds_of
 from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.producing.rows import application_level
-from kraft_log.core.protocol.calls import JSON, MSGPACK
 from kraft_log.core.protocol.error_codes import OFFSET_OUT_OF_RANGE, RETRIABLE, TOPIC_NOT_FOUND
 from kraft_log.core.protocol.retries import PAUSE_S
 from kraft_log.core.requests.session import CALLS, TOPIC_AGE_S
 from kraft_log.errors import Refused, Unavailable
-from kraft_log.records import Header, Record
+from kraft_log.records import Header, Record  # noqa: TC001 - msgspec reads the annotations
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -84,60 +84,9 @@ class JsonRecord(Struct, gc=False):
     key: Data | None
     value: Data | None
 
-    def record(self, topic: str) -> Record:
-        """Convert this record to a `Record` of `topic`, with its key and value as bytes."""
-        return Record(
-            topic=topic,
-            partition=self.partition_id,
-            offset=self.offset,
-            timestamp=self.timestamp,
-            key=content_of(self.key),
-            value=content_of(self.value),
-            all_headers=self.headers,
-        )
-
-
-class JsonPartition(Struct):
-    """One partition in a JSON answer, with its records or its error."""
-
-    partition_id: int
-    topic_name: str = ""
-    records: list[JsonRecord] = []
-    next_offset: int = -1
-    last_stable_offset: int = -1
-    error_code: int | None = None
-    message: str = ""
-
-
-class _JsonPartitions(Struct):
-    partition_data_list: list[JsonPartition]
-
-
-class _Partition(Struct):
-    """One partition in the answer of a read of several partitions, with its records or its error."""
-
-    partition_id: int
-    records: list[Record] = []
-    next_offset: int = -1
-    last_stable_offset: int = -1
-    error_code: int | None = None
-    message: str = ""
-
-
-class _PackedPartitions(Struct):
-    partition_data_list: list[_Partition]
-
-
-class _PackedPage(Struct):
-    records: list[Record]
-    next_offset: int
-
 
 _decode_text: Final = msgspec.json.Decoder(str).decode
 _decode_base64: Final = msgspec.json.Decoder(bytes).decode
-_decode_partitions: Final = msgspec.json.Decoder(_JsonPartitions).decode
-_decode_packed_partitions: Final = msgspec.msgpack.Decoder(_PackedPartitions).decode
-_decode_page: Final = msgspec.msgpack.Decoder(_PackedPage).decode
 
 
 def content_of(data: Data | None) -> bytes | None:
@@ -147,11 +96,6 @@ def content_of(data: Data | None) -> bytes | None:
     if data.type == "STRING":
         return _decode_text(data.data).encode()
     return _decode_base64(data.data) if data.type == "BINARY" else bytes(data.data)
-
-
-def partitions_in(body: bytes) -> list[JsonPartition]:
-    """Parse the answer of a read of several partitions."""
-    return _decode_partitions(body).partition_data_list
 
 
 class _PageRequest(NamedTuple):
@@ -298,7 +242,7 @@ class Reader:
             return _PageRequest(list(positions), self._consume_call(_request_from(positions, page_bytes), 0))
         [(partition, position)] = positions.items()
         call = CALLS.fetch_records(self._topic, partition, offset=str(position), max_bytes=page_bytes)
-        return _PageRequest([partition], call._replace(accept=MSGPACK), (self._topic, partition))
+        return _PageRequest([partition], call._replace(accept=COLUMNS), (self._topic, partition))
 
     async def _request_page(self, request: _PageRequest) -> Answer:
         """Return the answer with the next page, from the request that was sent early if that has succeeded."""
@@ -429,18 +373,18 @@ class Reader:
             await self._session.runtime.sleep(PAUSE_S)
         ranges = {}
         for part in parts:
-            first = part.records[0].offset if part.records else part.next_offset
+            first = part.records.first_offset if part.records else part.next_offset
             ranges[part.partition_id] = range(first, NO_END if self._follows else part.last_stable_offset)
             (self._unread.add if start == "earliest" else self._unread.discard)(part.partition_id)
         return ranges
 
-    async def _locate(self, request: ConsumeRequest) -> list[_Partition]:
+    async def _locate(self, request: ConsumeRequest) -> list[PartitionColumns]:
         """Make the first read, and then ask only for the offsets of each partition that it has failed to read.
 
         An isolated leader refuses a read at a partition's end, which must not keep the reader from the others.
         """
         answer = await self._session.request(self._consume_call(request, 0))
-        parts = self._parse_partitions(answer)
+        parts = partitions_in(answer)
         self._positions.topic_id = answer.headers.get(TOPIC_ID)
         self._first_loss_mark = int(answer.headers.get(LOSS_MARK, 0))
         offsets = {wanted["partition_id"]: str(wanted["offset"]) for wanted in request.get("offsets") or ()}
@@ -470,22 +414,14 @@ class Reader:
         position = self._positions.offsets[partition]
         end = self._positions.wanted[partition].stop
         answer = await self._request_page(request)
-        if self._schema:
-            [part] = self._parse_partitions(answer)
-            records = part.records
-            following = part.next_offset
-        else:
-            page = _decode_page(answer.body)
-            records = page.records
-            following = page.next_offset
-            for record in records:
-                record.topic = self._topic
+        part = partitions_in(answer)[0] if self._schema else partition_in(answer)
+        following = part.next_offset
         if following <= position:  # a new leader has not learnt yet how much is committed
             self._note_failure(partition, f"partition {self._topic}-{partition} does not reach offset {end} any more")
             await self._session.runtime.sleep(PAUSE_S)
             return []
-        self._note_record_size(answer, len(records))
-        return self._take_turn(partition, records, following)
+        self._note_record_size(answer, len(part.records))
+        return self._take_turn(partition, part)
 
     async def _read_together(self, request: _PageRequest) -> list[Record]:
         """Read a page of several partitions. Any partition that fails in it is read alone from then on."""
@@ -494,7 +430,7 @@ class Reader:
         except Refused:
             self._read_alone.update(request.partitions)
             return []
-        parts = {part.partition_id: part for part in self._parse_partitions(answer)}
+        parts = {part.partition_id: part for part in partitions_in(answer)}
         offsets = self._positions.offsets
         moved = {at for at, part in parts.items() if part.error_code is None and part.next_offset > offsets[at]}
         self._read_alone.update(at for at, part in parts.items() if part.error_code is not None or not moved)
@@ -502,7 +438,7 @@ class Reader:
         records: list[Record] = []
         for partition in request.partitions:
             if partition in moved:
-                records += self._take_turn(partition, parts[partition].records, parts[partition].next_offset)
+                records += self._take_turn(partition, parts[partition])
             else:
                 self._behind.rotate(-1)
         return records
@@ -511,9 +447,11 @@ class Reader:
         if records_count:
             self._record_bytes = len(answer.body) / records_count
 
-    def _take_turn(self, partition: int, records: list[Record], following: int) -> list[Record]:
-        """Move the first partition of `_behind` to the offset `following`, and return its records before its end."""
+    def _take_turn(self, partition: int, part: PartitionColumns) -> list[Record]:
+        """Move the first partition of `_behind` past `part`, and return the records before the partition's end."""
         assert partition == self._behind[0]
+        records = part.records.records(self._topic, partition)
+        following = part.next_offset
         end = self._advance(partition, following).stop
         self._behind.popleft()
         if partition in self._positions.offsets:
@@ -538,16 +476,18 @@ class Reader:
         elif self._warns_of_others:
             await self._warn_of_others(self._positions.offsets)
         was_early = bool(self._ahead)
-        parts = self._parse_partitions(await self._request_page(self._next_request()))
+        parts = partitions_in(await self._request_page(self._next_request()))
         if was_early and any(part.error_code is not None for part in parts):
             return []  # the failure may be over by now, so the next request decides
         is_complete = self._are_readable(parts)
+        records: list[Record] = []
         for part in parts:
             if part.error_code is None:
+                some = part.records.records(self._topic, part.partition_id)
+                records += some
                 self._advance(part.partition_id, part.next_offset)
-                self._bookmark.add(part.partition_id, part.records, part.next_offset)
+                self._bookmark.add(part.partition_id, some, part.next_offset)
         self._has_more = any(part.next_offset < part.last_stable_offset for part in parts)
-        records = list(chain.from_iterable(part.records for part in parts))
         if not records and not is_complete:
             await self._session.runtime.sleep(PAUSE_S)
         return records
@@ -557,33 +497,13 @@ class Reader:
         call = CALLS.consume_records(
             self._topic, partition, request, timeout=wait_ms, format="schema" if self._schema else None
         )
-        return call._replace(is_write=False, accept=JSON if self._schema else f"{MSGPACK}, {JSON}")
-
-    def _parse_partitions(self, answer: Answer) -> list[_Partition]:
-        """Parse the answer to a `_consume_call`. It is JSON if the records are decoded by their schemas."""
-        if answer.headers.get("content-type") == MSGPACK:
-            parts = _decode_packed_partitions(answer.body).partition_data_list
-            for part in parts:
-                for record in part.records:
-                    record.topic = self._topic
-            return parts
-        return [
-            _Partition(
-                part.partition_id,
-                [record.record(self._topic) for record in part.records],
-                part.next_offset,
-                part.last_stable_offset,
-                part.error_code,
-                part.message,
-            )
-            for part in partitions_in(answer.body)
-        ]
+        return call._replace(is_write=False, accept=COLUMNS)
 
     def _advance(self, partition: int, next_offset: int) -> range:
         self._unread.discard(partition)
         return self._positions.advance(partition, next_offset)
 
-    def _are_readable(self, parts: list[_Partition]) -> bool:
+    def _are_readable(self, parts: list[PartitionColumns]) -> bool:
         """Return whether no partition is failing at present.
 
         Raises Refused for a lasting error, such as damage, and Unavailable if a partition has failed for the whole

@@ -12,7 +12,7 @@ import msgspec
 
 from kraft_log.core.release import VERSION
 from tests.cli.harness.fake_replication import FakeReplication
-from wire.record_batch import build_batch, iterate_batches
+from wire.record_batch import iterate_batches
 
 Answer = tuple[int, Any]
 Rule = Callable[[str, str], Answer | str | None]
@@ -21,6 +21,19 @@ Rule = Callable[[str, str], Answer | str | None]
 def consequence(sentence: str, *, needs_confirmation: bool = False, **counts: int | None) -> dict[str, Any]:
     flags = {"is_destructive": True, "needs_confirmation": needs_confirmation}
     return {"kind": "loss_now", "sentence": sentence, "counts": counts, "change_indexes": [0], **flags}
+
+
+def _columns(records: list[dict[str, Any]]) -> dict[str, Any]:
+    return {
+        "offsets": [record["offset"] for record in records],
+        "timestamps": [record["timestamp"] for record in records],
+        "keys": [record["key"] and record["key"]["data"].encode() for record in records],
+        "values": [record["value"]["data"].encode() for record in records],
+    }
+
+
+def _packed(document: dict[str, Any]) -> Any:
+    return 200, msgspec.msgpack.encode(document), ("Content-Type", "application/vnd.kraft.columns+msgpack")
 
 
 class FakeCluster:
@@ -172,7 +185,7 @@ class FakeCluster:
         partition, _, what = rest.removeprefix("/partitions/").partition("/")
         log = self.topics[name][int(partition)]
         if what == "records" and method == "GET":
-            return self._batches(int(partition), log, int(query["offset"]))
+            return self._fetch(int(partition), log, int(query["offset"]))
         if what == "records":
             return self._append(name, int(partition), log, body)
         earliest = log[0]["offset"] if log else 0
@@ -240,19 +253,15 @@ class FakeCluster:
                 self.add_record(name, partition, (record.value or b"").decode(errors="replace"), key=key)
         return 200, {"base_offset": first, "last_offset": len(log) - 1, "timestamp": -1}
 
-    def _batches(self, partition: int, log: list[dict[str, Any]], offset: int) -> Any:
-        """Up to three batches of 100 records, from the one with the offset on."""
+    def _fetch(self, partition: int, log: list[dict[str, Any]], offset: int) -> Any:
+        """Up to 300 records."""
         lost_from, lost_to = self.damaged.get(partition, (0, 0))
         if partition in self.leaderless or lost_from <= offset < lost_to:
             status, code = (503, 50003) if partition in self.leaderless else (500, 500)
             return status, {"error_code": code, "message": "it can't be read"}  # without a code, it would be a proxy's
-        first = offset - offset % 100
-        end = min(first + 300, lost_from if offset < lost_from else len(log), len(log))
-        fields = [
-            (r["key"] and r["key"]["data"].encode(), r["value"]["data"].encode(), (), r["timestamp"]) for r in log
-        ]
-        body = b"".join(build_batch(fields[at : min(at + 100, end)], base_offset=at) for at in range(first, end, 100))
-        return 200, body, ("Stream-Next-Offset", end), ("High-Watermark", len(log)), ("Last-Stable-Offset", len(log))
+        end = min(offset + 300, lost_from if offset < lost_from else len(log), len(log))
+        ends = {"high_watermark": len(log), "last_stable_offset": len(log)}
+        return _packed({"records": _columns(log[offset:end]), "next_offset": end} | ends)
 
     def _consume(self, name: str, document: Any) -> Answer:
         parts: list[dict[str, Any]] = []
@@ -278,7 +287,7 @@ class FakeCluster:
             left -= len(records)
             following = records[-1]["offset"] + 1 if records else offset
             ends = {"high_watermark": len(log), "last_stable_offset": len(log)}
-            parts.append({"partition_id": partition, "next_offset": following, "records": records} | ends)
+            parts.append({"partition_id": partition, "next_offset": following, "records": _columns(records)} | ends)
         if all("error_code" in part for part in parts):
             return 503 if parts[0]["error_code"] == 50003 else 500, parts[0]
-        return 200, {"partition_data_list": parts}
+        return _packed({"partition_data_list": parts})

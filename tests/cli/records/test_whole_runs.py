@@ -5,13 +5,10 @@ import random
 
 import pytest
 
-from cli.records.consuming.batch_reads import UnreadableBatchError, records_in
 from cli.records.inputs.line_source import LineFormat, runs
 from cli.records.outputs.record_format import ConsumedRecord, ConsumedRecords, json_document, json_documents, template
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable_lines
-from wire.compression import Compression
-from wire.record_batch import HEADER_BYTES, build_batch, iterate_batches
 
 CONTENTS = [b"text", b"a%sb", b'"\\\n\t\x1b', b"\x7f", "é\x85\u2028😀".encode(), b"", b"\xff\0", b"\xed\xa0\x80", None]
 
@@ -88,23 +85,6 @@ def test_a_template_prints_the_fields_of_each_record(show):
         assert formatter(records) == expected
 
 
-def test_batches_of_all_sizes_give_their_records_in_order_up_to_an_invalid_one():
-    chance, data, offset = random.Random(4), b"", 0
-    for count in [*chance.choices([1, 2, 31, 32, 100], k=40), 1]:
-        values = chance.choice([CONTENTS, [b"text"]])
-        records = [(None, chance.choice(values), (), 5) for _ in range(count)]
-        data += build_batch(records, base_offset=offset, compression=chance.choice([Compression.NONE, Compression.LZ4]))
-        offset += count + chance.randrange(2)
-    invalid = build_batch([(None, b"v", (), 5)] * 40, base_offset=offset)
-    invalid[HEADER_BYTES] += 2
-    found = []
-    with pytest.raises(UnreadableBatchError):
-        found.extend(
-            pair for some in records_in(data + invalid, "t", 0) for pair in zip(some.offsets, some.values, strict=True)
-        )
-    assert found == [(record.offset, record.value) for batch in iterate_batches(data) for record in batch.records()]
-
-
 @pytest.fixture
 def backlog(cluster, monkeypatch):
     """Topic `a` with two partitions of 1,000 records, which count as a backlog."""
@@ -121,22 +101,22 @@ def offsets_by_partition(ended):
     return [[one["offset"] for one in documents if one["partition_id"] == partition] for partition in (0, 1)]
 
 
-def fetches_of_batches(cluster):
+def fetches_of_backlogs(cluster):
     return sum(method == "GET" and "/records?" in target for method, target in cluster.requests)
 
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize(("span", "expected"), [("start", range(1000)), ("150:777", range(150, 777))])
-def test_a_backlog_is_fetched_as_batches(kraft, backlog, span, expected):
+def test_a_backlog_is_fetched_by_itself(kraft, backlog, span, expected):
     ended = kraft("consume", "a", "-o", span, "--format", "ndjson")
     assert (ended.code, offsets_by_partition(ended), ended.err) == (0, [list(expected)] * 2, "")
-    assert fetches_of_batches(backlog) >= 4
+    assert fetches_of_backlogs(backlog) >= 4
 
 
 @pytest.mark.parametrize(("limit", "fetches"), [(299, 0), (450, 2)])
-def test_a_limit_ends_a_backlog_and_a_low_one_needs_no_batches(kraft, backlog, limit, fetches):
+def test_a_limit_ends_a_backlog_and_a_low_one_needs_only_polls(kraft, backlog, limit, fetches):
     ended = kraft("consume", "a", "-o", "start", "-n", str(limit), "--format", "json")
-    assert (len(json.loads(ended.out)), fetches_of_batches(backlog)) == (limit, fetches)
+    assert (len(json.loads(ended.out)), fetches_of_backlogs(backlog)) == (limit, fetches)
 
 
 def test_damage_in_a_backlog_is_reported_and_skipped(kraft, backlog):

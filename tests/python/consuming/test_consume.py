@@ -354,12 +354,13 @@ def test_stop_does_not_wait_for_a_cluster_that_is_away(connect, fault):
 
 def test_polled_records_are_held_back_while_the_coordinator_does_not_confirm_them(connect, proxy, topic, monkeypatch):
     """The process may have been paused or isolated, and another member may have its partitions by now."""
+    monkeypatch.setattr("kraft_log.core.consuming.member.CONFIRMED_S", 0.5)
     kraft = connect(proxy.address)
     kraft.send_many(topic, list("ab"))
     with contextlib.suppress(KraftError), kraft.consume(topic, group=topic, auto_commit=False) as records:
         next(records)
         proxy.close()
-        monkeypatch.setattr("kraft_log.core.consuming.member.CONFIRMED_S", 0)
+        time.sleep(0.5)  # sleeps: until the last confirmation has expired
         polled = records.poll(0.1)
         records.stop()
     assert polled is None

@@ -14,6 +14,7 @@ import msgspec
 import pytest
 
 from kraft_log import AsyncClient, Client, Refused, Unavailable
+from kraft_log.core.consuming.columns import COLUMNS
 
 PAGE = 2
 END = 6
@@ -37,7 +38,8 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         wanted = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         if wanted["max_poll_records"] == 1:
-            self.reply({"partition_data_list": [{"partition_id": 0, "next_offset": 0, "last_stable_offset": END}]})
+            ends = {"partition_id": 0, "next_offset": 0, "last_stable_offset": END}
+            self.reply({"partition_data_list": [ends]}, is_packed=True)
         else:
             self.serve_page(wanted["offsets"][0]["offset"], is_listed=True)
 
@@ -45,7 +47,7 @@ class Handler(BaseHTTPRequestHandler):
         node = self.server
         fault = node.faults[offset].pop(0) if node.faults.get(offset) else None
         node.asked.put(offset)
-        records = [{"offset": at} for at in range(offset, offset + PAGE)]
+        records = {"first_offset": offset, "timestamps": [0] * PAGE, "keys": [None] * PAGE, "values": [None] * PAGE}
         page = {"partition_id": 0, "records": records, "next_offset": offset + PAGE, "last_stable_offset": END}
         damage = {"partition_id": 0, "error_code": 50002, "message": "damaged"}
         if fault == "silence" and select.select([self.connection], [], [], WAIT_S)[0]:
@@ -60,7 +62,7 @@ class Handler(BaseHTTPRequestHandler):
     def reply(self, document, *, status=200, is_packed=False):
         body = (msgspec.msgpack if is_packed else msgspec.json).encode(document)
         self.send_response(status)
-        self.send_header("Content-Type", "application/msgpack" if is_packed else "application/vnd.kraft.partial+json")
+        self.send_header("Content-Type", COLUMNS if is_packed else "application/vnd.kraft.partial+json")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)

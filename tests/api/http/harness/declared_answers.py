@@ -7,7 +7,7 @@ import msgspec
 from api.http import app
 from api.http.openapi.contents import alternatives_of
 from api.http.protocol.answers import Error
-from api.http.protocol.media import EVENT_STREAM, MSGPACK, NDJSON
+from api.http.protocol.media import COLUMNS, EVENT_STREAM, MSGPACK, NDJSON
 from api.http.routing.paths import is_forwarded
 from api.http.routing.route import by_media_type, route_of
 
@@ -61,7 +61,7 @@ def difference(route, response):
     kind = kinds[media_type]
     if kind is bytes or response.prepared:
         return None
-    if media_type == MSGPACK:
+    if media_type in (MSGPACK, COLUMNS):
         return _undeclared(response.body, kind, msgspec.msgpack.Decoder)
     if media_type == EVENT_STREAM:
         return _undeclared(response.body.partition(b"data: ")[2], kind)

@@ -177,7 +177,7 @@ async def test_kraft_consume_counts_records_and_ends_before_an_open_transaction(
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("isolation", ["read_committed", "read_uncommitted"])
 async def test_a_compiled_node_gives_the_same_answers(api, monkeypatch, isolation):
-    """The node's one pass runs as Python here. `test_one_pass.py` compares the two ways for all kinds of batches."""
+    """The node's one pass runs as Python here. `test_column_pass.py` compares both ways for all kinds of batches."""
     partition = "/topics/mixed/partitions/0"
     records, stream = f"{C}{partition}/records", f"{C}{partition}/records:stream?offset=0&timeout=0"
     reads = [

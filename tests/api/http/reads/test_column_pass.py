@@ -1,4 +1,4 @@
-"""One pass over the bytes gives the answer that parsing and converting gives, whatever the batches and the limits.
+"""One pass over the bytes gives the answer that parsing gives, whatever the batches and the limits.
 
 The pass runs as Python here. A compiled node runs the same source as machine code.
 """
@@ -18,7 +18,7 @@ from api.http.reads.answer_records import AnswerRecords
 from api.http.reads.batch_records import BATCH_WEIGHT
 from api.http.reads.leader_reads import Batches
 from api.http.reads.record_forms import form_for
-from api.http.reads.record_shapes import JsonShape, PackedShape, PolledPackedShape, ShapeV2
+from api.http.reads.record_shapes import BinaryShapeV2, JsonShape, JsonShapeV2, PackedShape, PolledPackedShape
 from wire.compression import compress
 from wire.record_batch import (
     CONTROL_BIT,
@@ -45,8 +45,9 @@ SHAPES = {
     "decoded": lambda: JsonShape("t", 3, form_for("t", "decoded", None)),
     "MessagePack": lambda: PackedShape("t", 3),
     "polled MessagePack": lambda: PolledPackedShape("t", 3),
-    "v2 JSON": lambda: ShapeV2("t", 3, as_base64=False),
-    "v2 binary": lambda: ShapeV2("t", 3, as_base64=True),
+    "v2 JSON": lambda: JsonShapeV2("t", 3),
+    "v2 binary": lambda: BinaryShapeV2("t", 3),
+    "columns in MessagePack": None,
 }
 
 
@@ -122,7 +123,8 @@ async def answer(fetches, shape, limits):
     taken._allowance.step_end = weight - 30
     for batches in fetches:
         try:
-            records, next_offset = await taken.take(batches, SHAPES[shape]())
+            taking = taken.take(batches, SHAPES[shape]()) if SHAPES[shape] else taken.take_columns(batches, "t")
+            records, next_offset = await taking
             outcomes.append(((msgspec.msgpack if "Pack" in shape else msgspec.json).encode(records), next_offset))
         except ApiError as error:
             outcomes.append((error.status, error.body()))
@@ -133,11 +135,11 @@ async def answer(fetches, shape, limits):
 @pytest.fixture
 def compare(monkeypatch):
     """A function that compares the two ways. Its `passes` counts how often the pass has finished, and has given up."""
-    original = AnswerRecords.take_in_one_pass
+    original = AnswerRecords._take_in_one_pass
 
     async def counted(*arguments):
         found = await original(*arguments)
-        compare.passes[found is not None] += answer_records.IS_COMPILED
+        compare.passes[found is not None] += 1
         return found
 
     async def compare(*arguments):
@@ -148,7 +150,7 @@ def compare(monkeypatch):
         return expected
 
     compare.passes = Counter()
-    monkeypatch.setattr(AnswerRecords, "take_in_one_pass", counted)
+    monkeypatch.setattr(AnswerRecords, "_take_in_one_pass", counted)
     return compare
 
 
@@ -166,10 +168,10 @@ async def test_one_pass_and_full_parsing_give_the_same_answer(compare, is_damage
             weight = chance.choice((10_000, 10_000, chance.randrange(1, 600)))
             gave_up_count = compare.passes[False]
             await compare(fetches, shape, (max_records, max_bytes, weight))
-            if not is_damaged and shape not in ("string", "cut string", "json", "v2 JSON"):
+            if not is_damaged:
                 assert compare.passes[False] == gave_up_count, "the pass must be able to take every intact batch"
     assert compare.passes[True] > logs_count
-    assert compare.passes[False] > 0
+    assert (compare.passes[False] > 0) == is_damaged
 
 
 @pytest.mark.parametrize(
