@@ -42,6 +42,9 @@ SLICE_CPU_S: Final = 0.1
 """The CPU time after which a job begins no further item, so that other requests get their turn."""
 RESULT_BYTES: Final = 2 * 1024 * 1024
 """The size of results after which a conversion begins no further item."""
+ITEMS_TOGETHER: Final = 100
+TOGETHER_BYTES_MAX: Final = 256 * 1024
+"""Payloads that are decoded in one call cost at most as much time and memory as one payload of this size."""
 DECODED_BYTES_MAX: Final = 16 * 1024 * 1024
 KEPT_SHARE: Final = 128
 """The texts of the cached schemas may have this fraction of the worker's memory, because a parsed schema is many times
@@ -150,8 +153,14 @@ def _compare(job: Compare) -> Iterator[list[str]]:
 def _convert(job: Convert) -> Iterator[bytes | str]:
     parsed = _schemas()[job.definition]
     until_s = time.process_time() + SLICE_CPU_S
-    size_bytes = 0
-    for item in job.items:
+    size_bytes = done_count = 0
+    while job.conversion == "decode" and (decoded := _decode_together(parsed, job, done_count)):
+        yield from decoded
+        done_count += len(decoded)
+        size_bytes += sum(map(len, decoded))
+        if size_bytes > RESULT_BYTES or time.process_time() > until_s:
+            return
+    for item in job.items[done_count:]:
         try:
             if job.conversion in ("validate", "check_whole"):
                 (parsed.validate if job.conversion == "validate" else parsed.check_whole)(item)
@@ -168,6 +177,17 @@ def _convert(job: Convert) -> Iterator[bytes | str]:
             yield converted if len(converted) <= DECODED_BYTES_MAX else f"it has more than {DECODED_BYTES_MAX:,} bytes"
         if size_bytes > RESULT_BYTES or time.process_time() > until_s:
             return
+
+
+def _decode_together(parsed: ParsedSchema, job: Convert, start: int) -> list[bytes] | None:
+    """Decode the job's next items from `start` on. Return None if they must be decoded one by one."""
+    payloads = job.items[start : start + ITEMS_TOGETHER]
+    if len(payloads) > 1 and sum(map(len, payloads)) <= TOGETHER_BYTES_MAX:
+        with suppress(Exception):  # the caller finds the item, and the reason
+            decoded = parsed.decode_together(payloads, is_v2=job.is_v2)
+            if decoded is not None and sum(map(len, decoded)) <= RESULT_BYTES:
+                return decoded
+    return None
 
 
 def _reason(error: Exception) -> str:

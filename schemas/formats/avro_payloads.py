@@ -7,6 +7,8 @@ index as its name. So neither fastavro nor its caller has to guess the branch of
 The reader limits the number of values that take no bytes, such as nulls, because ten bytes can announce 2^60 of them.
 """
 
+import os
+from functools import cached_property
 from io import BytesIO
 from typing import Any, Final
 
@@ -17,6 +19,7 @@ from schemas.formats.avro_types import AvroType
 
 EMPTY_VALUES_MAX: Final = 100_000
 """How many values that take no bytes a payload may have. Each byte of the payload allows ten more."""
+MARK_BYTES: Final = 8
 _EMPTY: Final = {"logicalType": "without-bytes"}
 """A made-up logical type for values that take no bytes. It makes fastavro call `_EmptyValues.count` for each one."""
 
@@ -58,13 +61,15 @@ class AvroPayloads:
     def __init__(self, kind: AvroType) -> None:
         self.names: dict[AvroType, str] = {}
         """The name of each named type and each union in the simplified schema that fastavro gets."""
+        self._type = self._plain(kind)
         # The type is wrapped in a record, because fastavro parses any other kind of schema again for each payload.
-        root = {"type": "record", "name": "root", "fields": [{"name": "value", "type": self._plain(kind)}]}
-        parsed: Any = fastavro.parse_schema(root)
-        for named in (parsed, *parsed["__named_schemas"].values()):
-            for field in named.get("fields", ()):
-                field["type"] = _with_unions(field["type"])
-        self._schema = parsed
+        self._schema = _parsed(_record("root", {"value": self._type}))
+
+    @cached_property
+    def _marked_values(self) -> Any:
+        """The schema for `read_together`: a record with an array of values, each followed by a mark."""
+        marked = _record("marked", {"value": self._type, "mark": {"type": "fixed", "name": "mark", "size": MARK_BYTES}})
+        return _parsed(_record("root", {"all": {"type": "array", "items": marked}}))
 
     def _plain(self, kind: AvroType) -> Any:
         """Return the simplified schema of a type, as the module's docstring describes it."""
@@ -104,6 +109,27 @@ class AvroPayloads:
         if (left := len(payload) - source.tell()) > 0:
             raise MismatchError(f"{left} bytes of the payload are left after the end of the schema")
         return found["value"]
+
+    def read_together(self, payloads: list[bytes]) -> list[Any] | None:
+        """Decode the payloads in one call of fastavro. Return None, or raise any exception, if one does not fit.
+
+        They are read as an array. Each is followed by a random mark, which shows that its value has ended with it.
+        """
+        mark = os.urandom(MARK_BYTES)
+        fastavro.schemaless_writer(count := BytesIO(), "long", len(payloads))
+        source = BytesIO(count.getvalue() + mark.join(payloads) + mark + b"\0")
+        _EmptyValues.left = EMPTY_VALUES_MAX
+        found: Any = fastavro.schemaless_reader(source, self._marked_values)
+        values = [item["value"] for item in found["all"] if item["mark"] == mark]
+        return values if len(values) == len(found["all"]) == len(payloads) else None
+
+
+def _parsed(root: dict[str, Any]) -> Any:
+    parsed: Any = fastavro.parse_schema(root)
+    for named in (parsed, *parsed["__named_schemas"].values()):
+        for field in named.get("fields", ()):
+            field["type"] = _with_unions(field["type"])
+    return parsed
 
 
 def _with_unions(parsed: Any) -> Any:

@@ -13,7 +13,7 @@ from schemas.formats.avro_payloads import AvroPayloads
 from schemas.formats.avro_types import AvroParser
 from schemas.formats.avro_units import changed_units
 from schemas.formats.avro_value_types import avro_value_types
-from schemas.formats.avro_values import JsonConverter, to_json
+from schemas.formats.avro_values import JsonConverter, column_to_json, to_json
 from schemas.formats.parsed import (
     ParsedSchema,
     canonical_json,
@@ -77,6 +77,11 @@ class AvroSchema(ParsedSchema):
 
     def decode(self, payload: bytes, *, is_v2: bool) -> bytes:
         return msgspec.json.encode(self._read(payload, is_v2=is_v2))
+
+    def decode_together(self, payloads: list[bytes], *, is_v2: bool) -> list[bytes] | None:
+        if self._type.kind == "bytes" or not (values := self._payloads.read_together(payloads)):
+            return None
+        return list(map(msgspec.json.encode, column_to_json(self._type, values, self._converters[is_v2])))
 
     def validate(self, payload: bytes) -> None:
         self._read(payload, is_v2=True)

@@ -16,6 +16,7 @@ import binascii
 import math
 from contextlib import suppress
 from functools import cached_property
+from operator import itemgetter
 from typing import Any, Final
 
 from schemas.errors import MismatchError
@@ -77,6 +78,28 @@ def to_json(kind: AvroType, value: Any, converter: JsonConverter) -> Any:
         case "float":
             return _shortest(value)
     return value
+
+
+def column_to_json(kind: AvroType, values: list[Any], converter: JsonConverter) -> list[Any]:
+    """Do `to_json` for one or more values, field by field, so that a field that stays as it is costs nearly nothing.
+
+    Records are changed in place.
+    """
+    if "logicalType" not in kind.attributes:
+        if kind.kind in ("string", "long", "boolean", "null"):
+            return values
+        if kind.kind == "int" and min(values) >= -(1 << 31) and max(values) < 1 << 31:
+            return values
+        if kind.kind == "double" and all(map(math.isfinite, values)):
+            return values
+        if kind.kind == "record":
+            for field in kind.fields:
+                column = list(map(itemgetter(field.name), values))
+                if (converted := column_to_json(field.type, column, converter)) is not column:
+                    for record, value in zip(values, converted, strict=True):
+                        record[field.name] = value
+            return values
+    return [to_json(kind, value, converter) for value in values]
 
 
 def _symbol(kind: AvroType, index: int) -> str:

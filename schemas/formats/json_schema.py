@@ -10,6 +10,7 @@ from functools import cache, cached_property
 from typing import Any, Final, Self
 
 import jsonschema_rs
+import msgspec
 
 from schemas.errors import MismatchError, RegistryError, invalid_schema, shorten
 from schemas.formats.json_compatibility import problems_between
@@ -126,6 +127,12 @@ class JsonSchema(ParsedSchema):
         parse_value(payload)
         # Valid JSON has line breaks only between its tokens, so spaces in their place do not change the value.
         return payload.translate(_LINE_BREAKS_AS_SPACES)
+
+    def decode_together(self, payloads: list[bytes], *, is_v2: bool) -> list[bytes] | None:  # noqa: ARG002 - as above
+        list(map(msgspec.json.decode, payloads))  # it refuses all that `parse_value` refuses, and a little more
+        joined = b"".join(payloads)
+        has_breaks = b"\n" in joined or b"\r" in joined
+        return [payload.translate(_LINE_BREAKS_AS_SPACES) for payload in payloads] if has_breaks else payloads
 
     def validate(self, payload: bytes) -> None:
         if isinstance(self._validator, str):

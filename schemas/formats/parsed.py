@@ -60,6 +60,13 @@ class ParsedSchema(ABC):
     def decode(self, payload: bytes, *, is_v2: bool) -> bytes:
         """Turn a payload into JSON on one line."""
 
+    def decode_together(self, payloads: list[bytes], *, is_v2: bool) -> list[bytes] | None:  # noqa: ARG002 - a default
+        """Return what `decode` gives for each payload, but faster.
+
+        If this returns None or raises any exception, the caller must use `decode` for each of them.
+        """
+        return None
+
     @abstractmethod
     def validate(self, payload: bytes) -> None: ...
 
