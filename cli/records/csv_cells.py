@@ -6,6 +6,7 @@ apostrophe too, and a text that looks like the spelling of bytes is spelled as b
 
 import base64
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -16,6 +17,8 @@ _FORMULA: Final = re.compile(r"[\t\r]|\s*[=+\-@\uff1d\uff0b\uff0d\uff20].", re.D
 """Matches a cell that a spreadsheet would run as a formula. In East Asia, the full-width signs begin formulas too."""
 _NUMBER: Final = re.compile(r" *[+-][\d.,]*\d\.?([eE][+-]?\d+)?%? *", re.ASCII)
 _BYTES: Final = re.compile(r'\{"base64": "((?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?)"\}')
+_MAY_CHANGE: Final = re.compile(r"""\0(?:['\s=+\-@\uff1d\uff0b\uff0d\uff20]|\{"base64")""")
+"""Matches, after a NUL, the start of every cell that `spelled` changes, and of some others."""
 
 
 def spelled(content: bytes, *, is_exact: bool) -> tuple[str, bool]:
@@ -31,6 +34,16 @@ def spelled(content: bytes, *, is_exact: bool) -> tuple[str, bool]:
             if not _BYTES.fullmatch(text):
                 return text, False
     return f'{{"base64": "{base64.b64encode(content).decode()}"}}', False
+
+
+def plain_texts(contents: Sequence[bytes]) -> list[str] | None:
+    """Return the contents as text if `spelled` would surely leave each as it is, and otherwise None."""
+    try:
+        joined = b"\0".join([b"", *contents]).decode()
+    except UnicodeDecodeError:
+        return None
+    texts = joined.split("\0")[1:]
+    return texts if len(texts) == len(contents) and not _MAY_CHANGE.search(joined) else None
 
 
 def restored(cell: str, *, is_exact: bool) -> bytes:

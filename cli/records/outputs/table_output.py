@@ -6,14 +6,14 @@ field of a JSON value has no column of its own, it stays in the column `value`, 
 
 import re
 import tempfile
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
-from typing import Final
+from typing import Final, cast
 
 import msgspec
 
-from cli.records.csv_cells import EXACT_HEADER_START, spelled
-from cli.records.outputs.record_format import ConsumedRecords, JsonBytes, json_headers
+from cli.records.csv_cells import EXACT_HEADER_START, plain_texts, spelled
+from cli.records.outputs.record_format import ConsumedRecords, Contents, JsonBytes, json_headers
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable_lines
 from cli.terminal.rendering import count, json_text
@@ -89,31 +89,38 @@ class CsvTable:
 
     def format(self, records: ConsumedRecords) -> bytes:
         """Return what can be printed now, which is nothing for a table that is whole."""
+        values, fields = self._split_values(records)
+        headers = [json_text(json_headers(some)).encode() if some else None for some in records.headers]
+        columns = [
+            self._cells([records.topic.encode()] * len(records)),
+            [str(records.partition)] * len(records),
+            list(map(str, records.offsets)),
+            list(map(str, records.timestamps_ms)),
+            *map(self._cells, (_contents_of(records.keys), values, headers, *fields)),
+        ]
+        rows = list(map(",".join, zip(*columns, strict=True)))
+        if self._kept_rows is None:
+            return self._header() + self._lines(rows)
+        self._kept_rows.add(len(self._fields), rows)
+        return b""
+
+    def _split_values(self, records: ConsumedRecords) -> tuple[Contents, list[Contents]]:
+        """Return what stays in the column `value`, and the contents of each field's column."""
+        if JsonBytes not in map(type, records.values):
+            return records.values, [[None] * len(records)] * len(self._fields)
         objects = [_fields_of(value) for value in records.values]
         if not self._has_header:
             for name in (name for fields in objects for name in fields or ()):
                 if len(self._fields) < FIELD_COLUMNS_MAX:
                     self._fields[name] = None
-        rows = []
-        for index, fields in enumerate(objects):
-            record = records.record(index)
-            cells = [_content_of_json(bytes((fields or {}).pop(name, b"null"))) for name in self._fields]
-            value = record.value
-            if fields is not None:
-                value = msgspec.json.encode(fields) if fields else None
-                self._wider_records += bool(fields)
-            headers = json_text(json_headers(record.headers)).encode() if record.headers else None
-            origin = (
-                record.topic.encode(),
-                b"%d" % record.partition,
-                b"%d" % record.offset,
-                b"%d" % record.timestamp_ms,
-            )
-            rows.append(self._row([*origin, _content_of(record.key), _content_of(value), headers, *cells]))
-        if self._kept_rows is None:
-            return self._header() + self._lines(rows)
-        self._kept_rows.add(len(self._fields), rows)
-        return b""
+        columns: list[Contents] = [
+            [_content_of_json(bytes(fields.pop(name, b"null"))) if fields else None for fields in objects]
+            for name in self._fields
+        ]
+        self._wider_records += sum(map(bool, objects))
+        rests = [msgspec.json.encode(fields) if fields else None for fields in objects]
+        wholes = zip(records.values, objects, rests, strict=True)
+        return [_content_of(value) if fields is None else rest for value, fields, rest in wholes], columns
 
     def finish(self, notice: Callable[[str], None]) -> Iterator[bytes]:
         """Yield what is not printed yet, and then print notices about changed cells and fields without a column."""
@@ -147,7 +154,7 @@ class CsvTable:
                 column = f"value.{column}"
             taken.add(column.lower())
             columns.append(column)
-        header = self._row(map(str.encode, columns))
+        header = ",".join(self._cells(list(map(str.encode, columns))))
         if self._exact_cells:
             header = EXACT_HEADER_START + header.removeprefix(RECORD_COLUMNS[0])
         return self._start.encode() + self._lines([header])
@@ -156,13 +163,20 @@ class CsvTable:
         text = f"{padding}\n".join([*rows, ""]).encode()
         return printable_lines(text) if self._is_for_terminal else text
 
-    def _row(self, cells: Iterable[bytes | None]) -> str:
-        return ",".join(["" if cell is None else self._cell(cell) for cell in cells])
+    def _cells(self, contents: Contents) -> list[str]:
+        """Return the cell for each content. Most columns need no change, which one search of their text shows."""
+        if not all(contents) or (texts := plain_texts(cast("list[bytes]", contents))) is None:
+            return ["" if content is None else self._cell(content) for content in contents]
+        return list(map(_quoted, texts)) if _NEEDS_QUOTES.search("".join(texts)) else texts
 
     def _cell(self, content: bytes) -> str:
         text, is_escaped = spelled(content, is_exact=self._exact_cells)
         self._changed_cells += is_escaped
-        return '"' + text.replace('"', '""') + '"' if _NEEDS_QUOTES.search(text) else text
+        return _quoted(text)
+
+
+def _quoted(text: str) -> str:
+    return '"' + text.replace('"', '""') + '"' if _NEEDS_QUOTES.search(text) else text
 
 
 def _fields_of(value: bytes | None) -> dict[str, msgspec.Raw] | None:
@@ -178,3 +192,7 @@ def _content_of_json(document: bytes) -> bytes | None:
 
 def _content_of(content: bytes | None) -> bytes | None:
     return _content_of_json(content) if isinstance(content, JsonBytes) else content
+
+
+def _contents_of(contents: Contents) -> Contents:
+    return list(map(_content_of, contents)) if JsonBytes in map(type, contents) else contents
