@@ -50,6 +50,12 @@ _search_text: Final = partial(reads.search, query="contains=city-996", matches=l
 _search_field: Final = partial(
     reads.search, query="json=cents%3E998", matches=lambda value: json.loads(value)["cents"] > 998
 )
+_consume_zstd: Final = partial(reads.consume, written_with={"compression.type": "zstd"})
+_consume_lz4: Final = partial(reads.consume, written_with={"compression.type": "lz4"})
+_consume_singles: Final = partial(reads.consume, written_with={"batch.num.messages": "1"})
+_print_csv: Final = partial(commands.consume_with_options, options=("--format", "csv"), lines_count=200_001)
+_print_ndjson: Final = partial(commands.consume_with_options, options=("--format", "ndjson"), lines_count=200_000)
+_print_field: Final = partial(commands.consume_with_options, options=("--field", "cents>998"), lines_count=200)
 ROWS: Final = (
     Row("send_many keyed 2KB p100", CONFLUENT, writes.send_many, (100, 40_000, 2000), 2),
     Row("send_many keyed p100", CONFLUENT, writes.send_many, (100, 300_000), 2),
@@ -68,11 +74,20 @@ ROWS: Final = (
     Row("work 1 slot", DRAMATIQ, jobs.work, (1, 1000), 2.3),
     Row("async work 1 slot", DRAMATIQ, partial(jobs.work, is_async=True), (1, 1000), 2.3),
     Row("work 32 slots", DRAMATIQ, jobs.work, (32, 5000)),
-    Row("consume each p12", CONFLUENT, reads.consume, (12, 300_000), 2.7),
-    Row("consume batches 2KB p100", CONFLUENT, reads.consume_batches, (100, 40_000, 2000)),
-    Row("consume headers p30", CONFLUENT, partial(reads.consume_with_headers, headers=HEADERS), (30, 100_000)),
-    Row("consume schema p30", CONFLUENT, reads.consume_with_schema, (30, 50_000)),
-    Row("async consume p30", AIOKAFKA, reads.async_consume, (30, 200_000)),
+    Row("consume each p12", CONFLUENT, reads.consume, (12, 300_000), 0.9),
+    Row("consume each beside consume(500) p12", CONFLUENT, reads.consume_beside_lists, (12, 300_000)),
+    Row("consume batches 2KB p100", CONFLUENT, reads.consume_batches, (100, 40_000, 2000), 2),
+    Row("consume headers p30", CONFLUENT, partial(reads.consume_with_headers, headers=HEADERS), (30, 100_000), 1.4),
+    Row("consume Avro p30", CONFLUENT, reads.consume_with_schema, (30, 50_000), 1.8),
+    Row(
+        "consume JSON Schema p30", CONFLUENT, partial(reads.consume_with_schema, schema_type="JSON"), (30, 50_000), 1.4
+    ),
+    Row("consume Protobuf p30", CONFLUENT, partial(reads.consume_with_schema, schema_type="PROTOBUF"), (30, 50_000), 6),
+    Row("consume zstd p12", CONFLUENT, _consume_zstd, (12, 200_000), 1.2),
+    Row("consume lz4 p12", CONFLUENT, _consume_lz4, (12, 200_000), 1.2),
+    Row("consume batches of one p12", CONFLUENT, _consume_singles, (12, 40_000), 1.2),
+    Row("consume committed p12", CONFLUENT, reads.consume_committed, (12, 300, 300), 1.2),
+    Row("async consume p30", AIOKAFKA, reads.async_consume, (30, 200_000), 0.6),
     Row("read p100", CONFLUENT, reads.read, (100, 300_000)),
     Row("search text", CONFLUENT, _search_text, (200_000,)),
     Row("search field", CONFLUENT, _search_field, (200_000,)),
@@ -81,8 +96,11 @@ ROWS: Final = (
     Row("kraft produce csv p30", KCAT, partial(commands.produce, kind="csv"), (30, 200_000)),
     Row("kraft produce ndjson p30", KCAT, partial(commands.produce, kind="ndjson"), (30, 200_000)),
     Row("kraft produce lines p1", KCAT, partial(commands.produce, kind="lines"), (1, 1_000_000)),
-    Row("kraft consume -g p100", KCAT, partial(commands.consume, in_group=True), (100, 500_000)),
-    Row("kraft consume p12", KCAT, partial(commands.consume, in_group=False), (12, 500_000)),
+    Row("kraft consume -g p100", KCAT, partial(commands.consume, in_group=True), (100, 500_000), 2),
+    Row("kraft consume p12", KCAT, partial(commands.consume, in_group=False), (12, 500_000), 2),
+    Row("kraft consume csv p12", KCAT, _print_csv, (12, 200_000), 6),
+    Row("kraft consume ndjson p12", KCAT, _print_ndjson, (12, 200_000)),
+    Row("kraft consume --field p12", KCAT, _print_field, (12, 200_000), 11),
     Row("kraft consume parquet p12", CONFLUENT, tables.export, (12, 1_000_000), 0.5),
     Row("kraft produce parquet p12", CONFLUENT, tables.load, (12, 1_000_000), 0.5),
     Row("kraft work -- echo", "xargs", commands.work, (500,)),

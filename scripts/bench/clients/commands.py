@@ -78,6 +78,17 @@ def consume(stage: Stage, partitions: int, count: int, *, in_group: bool) -> Sid
     return Sides(own, peer)
 
 
+def consume_with_options(
+    stage: Stage, partitions: int, count: int, *, options: Sequence[str], lines_count: int
+) -> Sides:
+    """kcat has neither CSV nor filters, so it prints all values as they are."""
+    topic = stage.topic(partitions, pairs_of(count))
+    return Sides(
+        partial(_time_printing, stage, stage.kraft("consume", topic, "--from-beginning", *options), lines_count),
+        partial(_time_printing, stage, stage.kcat(KCAT_READING, "-c", str(count), "-C", "-t", topic), count),
+    )
+
+
 def work(stage: Stage, count: int) -> Sides:
     """xargs stores nothing, so it shows only what starting the processes costs."""
     topic = stage.topic(1, pairs_of(count))

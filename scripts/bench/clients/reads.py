@@ -1,10 +1,13 @@
 """The rows in which a program reads records. Each side touches every value, and checks their total size."""
 
 import asyncio
+import importlib
 import io
 import json
+import subprocess
+import sys
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final
 
@@ -13,14 +16,21 @@ from aiokafka import AIOKafkaConsumer
 from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
 from kraft_log import AsyncClient, Message
-from scripts.bench.clients.stage import Headers, Sides, Stage, check_count, pairs_of, unique_name
-from scripts.bench.clients.writes import SCHEMA, register_schema
+from schemas.framing import PREFIX_BYTES
+from schemas.model import SchemaType
+from scripts.bench.clients.stage import Headers, Sides, Stage, check_count, pairs_of, produce_all, unique_name
+from scripts.bench.clients.writes import SCHEMA
 from scripts.bench.peers.pump import TIMEOUT_S
 
 READING: Final = {"auto.offset.reset": "earliest", "fetch.queue.backoff.ms": "10"}
 """By default, librdkafka rests for a second whenever its queue is full."""
 BATCH_RECORDS: Final = 500
 SEARCHED_PARTITIONS: Final = 12
+SCHEMA_TEXTS: Final = {
+    "AVRO": json.dumps(SCHEMA),
+    "JSON": json.dumps({"type": "object", "properties": {"id": {"type": "string"}, "cents": {"type": "integer"}}}),
+    "PROTOBUF": 'syntax = "proto3"; message Order { string id = 1; string city = 2; int32 cents = 3; string pad = 4; }',
+}
 
 
 def _filled_topic(
@@ -51,19 +61,53 @@ def _poll_each(stage: Stage, topic: str, left_bytes: int, *, assigned_count: int
     check_count(left_bytes, 0)
 
 
-def consume(stage: Stage, partitions: int, count: int) -> Sides:
+def _consume_many(stage: Stage, topic: str, left_bytes: int) -> None:
+    with _timed_peer(stage, topic) as consumer:
+        while left_bytes > 0:
+            left_bytes -= sum(len(record.value()) for record in consumer.consume(BATCH_RECORDS, 0.01))
+    check_count(left_bytes, 0)
+
+
+def _loop(stage: Stage, topic: str, left_bytes: int) -> None:
+    with stage.timed(), stage.client.consume(topic, group=unique_name()) as records:
+        for record in records:
+            left_bytes -= len(record.value or b"")
+            if left_bytes <= 0:
+                records.stop()
+    check_count(left_bytes, 0)
+
+
+def consume(stage: Stage, partitions: int, count: int, *, written_with: Mapping[str, str] | None = None) -> Sides:
+    """`written_with` has settings of the producer, such as a codec."""
+    topic = stage.topic(partitions)
+    pairs = pairs_of(count)
+    produce_all(stage.producer(**(written_with or {})), topic, pairs)
+    total_bytes = sum(len(value) for _, value in pairs)
+    return Sides(lambda: _loop(stage, topic, total_bytes), lambda: _poll_each(stage, topic, total_bytes))
+
+
+def consume_beside_lists(stage: Stage, partitions: int, count: int) -> Sides:
+    """The peer takes 500 records with each call, which is its fastest use."""
     topic, total_bytes = _filled_topic(stage, partitions, count)
+    return Sides(lambda: _loop(stage, topic, total_bytes), lambda: _consume_many(stage, topic, total_bytes))
 
-    def own() -> None:
-        left_bytes = total_bytes
-        with stage.timed(), stage.client.consume(topic, group=unique_name()) as records:
-            for record in records:
-                left_bytes -= len(record.value or b"")
-                if left_bytes <= 0:
-                    records.stop()
-        check_count(left_bytes, 0)
 
-    return Sides(own, lambda: _poll_each(stage, topic, total_bytes))
+def consume_committed(stage: Stage, partitions: int, transactions: int, count: int) -> Sides:
+    """Each transaction has `count` records, and every tenth is aborted."""
+    topic = stage.topic(partitions)
+    pairs = pairs_of(count)
+    producer = stage.producer(**{"transactional.id": unique_name()})
+    producer.init_transactions(TIMEOUT_S)
+    total_bytes = 0
+    for number in range(transactions):
+        producer.begin_transaction()
+        produce_all(producer, topic, pairs)
+        if number % 10 == 5:
+            producer.abort_transaction(TIMEOUT_S)
+        else:
+            producer.commit_transaction(TIMEOUT_S)
+            total_bytes += sum(len(value) for _, value in pairs)
+    return Sides(lambda: _loop(stage, topic, total_bytes), lambda: _poll_each(stage, topic, total_bytes))
 
 
 def consume_with_headers(stage: Stage, partitions: int, count: int, *, headers: Headers) -> Sides:
@@ -84,17 +128,30 @@ def consume_with_headers(stage: Stage, partitions: int, count: int, *, headers: 
     return Sides(own, peer)
 
 
-def consume_with_schema(stage: Stage, partitions: int, count: int) -> Sides:
-    """The peer decodes the values with fastavro, as confluent-kafka's deserializer does."""
+def _bare_decoder(stage: Stage, schema_type: str) -> Callable[[bytes], Any]:
+    """Return a function that takes the field `cents` from a stored value, with only the format's own library."""
+    if schema_type == "AVRO":
+        schema = fastavro.parse_schema(SCHEMA)
+        read: Any = fastavro.schemaless_reader
+        return lambda value: read(io.BytesIO(value[PREFIX_BYTES:]), schema)["cents"]
+    if schema_type == "JSON":
+        return lambda value: json.loads(value[PREFIX_BYTES:])["cents"]
+    stage.file("order.proto", [SCHEMA_TEXTS[schema_type].encode()])
+    protoc = [sys.executable, "-m", "grpc_tools.protoc", "-I.", "--python_out=.", "order.proto"]
+    subprocess.run(protoc, cwd=stage.directory, check=True)
+    sys.path.append(str(stage.directory))
+    parse = importlib.import_module("order_pb2").Order.FromString
+    return lambda value: parse(value[PREFIX_BYTES + 1 :]).cents  # the byte after the prefix names the first message
+
+
+def consume_with_schema(stage: Stage, partitions: int, count: int, *, schema_type: SchemaType = "AVRO") -> Sides:
+    """The peer decodes the values with the bare library, which costs a fraction of confluent-kafka's deserializers."""
     topic = stage.topic(partitions)
-    prefix = register_schema(stage, topic)
-    schema = fastavro.parse_schema(SCHEMA)
+    stage.client.api.register_schema(f"{topic}-value", {"schema": SCHEMA_TEXTS[schema_type], "schemaType": schema_type})
+    cents_of = _bare_decoder(stage, schema_type)
     pairs = pairs_of(count)
     stage.client.send_many(topic, (Message(value, key) for key, value in pairs), schema=True)
     total_cents = sum(json.loads(value)["cents"] for _, value in pairs)
-
-    def decode(value: bytes) -> Any:
-        return fastavro.schemaless_reader(io.BytesIO(value[len(prefix) :]), schema)
 
     def own() -> None:
         with stage.timed(), stage.client.consume(topic, group=unique_name(), schema=True) as records:
@@ -105,7 +162,7 @@ def consume_with_schema(stage: Stage, partitions: int, count: int) -> Sides:
 
     def peer() -> None:
         with _timed_peer(stage, topic) as consumer:
-            cents = sum(decode(consumer.poll(TIMEOUT_S).value())["cents"] for _ in range(count))
+            cents = sum(cents_of(consumer.poll(TIMEOUT_S).value()) for _ in range(count))
         check_count(cents, total_cents)
 
     return Sides(own, peer)
@@ -123,14 +180,7 @@ def consume_batches(stage: Stage, partitions: int, count: int, size_bytes: int) 
                     records.stop()
         check_count(left_bytes, 0)
 
-    def peer() -> None:
-        left_bytes = total_bytes
-        with _timed_peer(stage, topic) as consumer:
-            while left_bytes > 0:
-                left_bytes -= sum(len(record.value()) for record in consumer.consume(BATCH_RECORDS, 0.01))
-        check_count(left_bytes, 0)
-
-    return Sides(own, peer)
+    return Sides(own, lambda: _consume_many(stage, topic, total_bytes))
 
 
 def async_consume(stage: Stage, partitions: int, count: int) -> Sides:
