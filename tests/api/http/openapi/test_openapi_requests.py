@@ -148,7 +148,8 @@ def load_document(url):
     """The operations by name."""
     import schemathesis  # noqa: PLC0415 - takes seconds, which only this test should pay
 
-    schemathesis.serializer.alias("application/vnd.kafka.recordbatch", "application/octet-stream")
+    for binary_type in ("application/vnd.kafka.recordbatch", "application/msgpack"):
+        schemathesis.serializer.alias(binary_type, "application/octet-stream")
     made = [one.ok() for one in schemathesis.openapi.from_url(url).get_all_operations()]
     return {operation.definition.raw["operationId"]: operation for operation in made}
 
