@@ -76,6 +76,7 @@ async def test_a_referenced_job_is_shown_and_cancelled_without_a_dead_letter(tab
 
     await tab.goto(f"{address(node)}/queues?queue=referenced")
     await finds(tab, later, "referenced scheduled")
+    await finds(tab, f"referenced:outbox:{'0' * 32}", "only that outbox knows its place")
 
     async def reach():
         await finds(tab, ref, "referenced-0 at 1 waiting")

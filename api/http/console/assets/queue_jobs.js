@@ -21,7 +21,7 @@ const RUN_AT_ONCE = 1000;
 const RECORDS_AT_ONCE = 4;
 const RECORD_FRESH_MS = 60_000;
 const KINDS = { running: "good", delayed: "warning", dying: "bad", dead: "bad" };
-const REF = /^[\w.-]+:(\d+:\d+|due:\d+|unknown):[0-9a-f]{16,32}$/;
+const REF = /^[\w.-]+:(\d+:\d+|due:\d+|unknown|outbox):[0-9a-f]{16,32}$/;
 const UNFINISHED = ["scheduled", "waiting", "running", "delayed"];
 
 export const jobName = (topic, partition, offset) => `${topic}-${partition} at ${offset}`;
