@@ -22,18 +22,17 @@ expect.set_options(timeout=WAIT_MS)
 def pytest_collection_modifyitems(items):
     """A page costs seconds of CPU, so no test here is a fast one. CI runs the unmarked tests of test_every_page.py.
 
-    What CI runs in Chromium, `--long` runs in Firefox too.
+    CI has no Firefox, so only `--long` runs a test in that browser.
     """
     for item in items:
         if not item.path.is_relative_to(Path(__file__).parent):
             continue
         if not item.get_closest_marker("long"):
             item.add_marker(pytest.mark.long)
-            if item.function.__module__.endswith("test_every_page"):
+            if item.path.name == "test_every_page.py":
                 item.add_marker(pytest.mark.ci)
-        if item.path.name == "test_firefox.py" and item.get_closest_marker("ci"):
+        if "[firefox" in item.name:
             item.own_markers = [mark for mark in item.own_markers if mark.name != "ci"]
-            item.add_marker(pytest.mark.regression)
 
 
 @pytest_asyncio.fixture(scope="package", loop_scope="session")
@@ -47,12 +46,16 @@ async def browser():
         await opened.close()
 
 
-@pytest_asyncio.fixture(scope="package", loop_scope="session")
-async def window(browser):
+async def open_window(browser):
     """Its tabs have the console's files from each other, as a user's have."""
     opened = await browser.new_context(viewport={"width": 1280, "height": 800})
     opened.set_default_timeout(WAIT_MS)
     return opened
+
+
+@pytest_asyncio.fixture(scope="package", loop_scope="session")
+async def window(browser):
+    return await open_window(browser)
 
 
 @pytest_asyncio.fixture(loop_scope="session")

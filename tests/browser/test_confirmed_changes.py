@@ -162,7 +162,7 @@ async def test_a_found_job_offers_the_actions_that_its_state_allows(tab, cluster
     await reject(cluster, "found", make_queue(cluster, "found", "ab"))
     await tab.goto(f"{address(cluster)}/queues?queue=found")
     await expect(button(tab, "Retry all")).to_be_visible()
-    for offset, actions in (("1", ["Close"]), ("0", ["Discard…", "Close", "Retry"])):
+    for offset, actions in (("1", ["Cancel the job…", "Close"]), ("0", ["Discard…", "Close", "Retry"])):
         await tab.get_by_label("Offset", exact=True).fill(offset)
         await button(tab, "Find job").click()
         await expect(tab.get_by_role("dialog").get_by_role("button")).to_have_text(actions)

@@ -12,7 +12,6 @@ from tests.browser.messages_page import address, cells, create, rows, stored, te
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
-@pytest.mark.regression
 async def test_a_typed_search_is_marked_until_any_control_applies_it(tab, cluster, name):
     create(cluster, name)
     write(cluster, name, *({"key": text(key), "value": text("for ann")} for key in ("ann", "bob", "eve")))

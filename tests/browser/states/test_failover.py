@@ -12,7 +12,7 @@ from tests.browser.controls import ask, button
 from tests.browser.messages_page import address, cells, create, text, write
 from tests.browser.queues import acquire, dead_count, make_queue, reject
 
-pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.regression]
+pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 TAKEN_OVER_MS = 60_000
 

@@ -188,7 +188,6 @@ async def test_a_search_resumes_after_an_outage(tab, cluster, name):
     await expect(rows(tab)).to_have_count(1)
 
 
-@pytest.mark.regression
 async def test_live_reconnects_to_a_silent_stream_and_loses_no_record(tab, cluster, name):
     def is_stalled(request):
         if "records:stream" in request.path:
