@@ -250,10 +250,10 @@ def to_bytes(value: object) -> bytes | None:
         return value
     if isinstance(value, str):
         return value.encode()
-    if isinstance(value, bytes | bytearray | memoryview):
+    if type(value) is not dict and isinstance(value, bytes | bytearray | memoryview):
         return bytes(value)  # a copy, since the caller may reuse its buffer
     document = _encode_json(value)
-    if b"null" in document and _has_non_finite_float(value):
+    if document.find(b"null") >= 0 and _has_non_finite_float(value):  # `in` takes several times as long
         raise ValueError('JSON can\'t store NaN or infinity: pass None instead, or a text such as "NaN" or "Infinity"')
     return document
 

@@ -115,6 +115,8 @@ def encode_records(records: Sequence[RecordFields], base_timestamp: int) -> list
     add = pieces.extend
     varints = _VARINTS
     table_size = _TABLE_SIZE
+    former_headers: Sequence[Header] = ()
+    tail = _ZERO
     others = islice(records, encoded_count, None)
     for offset_delta, (key, value, headers, timestamp_ms) in enumerate(others, encoded_count):
         delta = timestamp_ms - base_timestamp
@@ -137,7 +139,9 @@ def encode_records(records: Sequence[RecordFields], base_timestamp: int) -> list
                 key_length = _NULL
             else:
                 key_length = varints[len(key)] if len(key) < table_size else encode_varint(len(key))
-            tail = encode_headers(headers) if headers else _ZERO
+            if headers is not former_headers:
+                former_headers = headers
+                tail = encode_headers(headers) if headers else _ZERO
             size += 1 + len(key_length) + len(key) + len(tail)
             length = varints[size] if size < table_size else encode_varint(size)
             add((length, _ZERO, timestamp, offset, key_length, key, value_length, value, tail))
@@ -174,8 +178,13 @@ def encode_headers(headers: Sequence[Header]) -> bytes:
             name = key.encode()
         except UnicodeEncodeError:
             raise invalid(f"the header name {key!a} is not Unicode text") from None
-        pieces += (varint(len(name)), name)
-        pieces += (_NULL,) if value is None else (varint(len(value)), value)
+        pieces.append(varint(len(name)))
+        pieces.append(name)
+        if value is None:
+            pieces.append(_NULL)
+        else:
+            pieces.append(varint(len(value)))
+            pieces.append(value)
     return b"".join(pieces)
 
 

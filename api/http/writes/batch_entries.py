@@ -1,4 +1,4 @@
-"""Converts the entries of `records:batch` to records in one pass, and collects the data for their receipts."""
+"""Converts the entries of a bulk write to records in one pass, and collects the receipts' data for `records:batch`."""
 
 import datetime as dt
 from collections.abc import Sequence
@@ -21,6 +21,20 @@ _JSON: Final[object] = JsonData
 _ENCODED: Final[object] = EncodedData
 _RECEIPTS: Final[dict[object, dict[int, bytes]]] = {StringData: {}, JsonData: {}, BinaryData: {}, EncodedData: {}}
 """A cache of the JSON that describes a key or value in a receipt, by the type of the data and by its size."""
+
+
+def plain_fields(records: Sequence[Any], now_ms: int) -> list[RecordFields]:
+    """Convert the `PlainRecord`s of a MessagePack body. Neighbours with equal headers share them."""
+    fields: list[RecordFields] = []
+    former: object = ()
+    headers: Sequence[Header] = ()
+    for record in records:
+        if (given := record.headers) != former:
+            former = given
+            # The garbage collector soon ignores a tuple of such values, but would visit a list again and again.
+            headers = tuple([(header.name, header.value) for header in given])
+        fields.append((record.key, record.value, headers, now_ms))
+    return fields
 
 
 class DataColumn:

@@ -12,12 +12,12 @@ from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
-from msgspec.structs import astuple
 
 from api.http.protocol import json_guard
 from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import PartitionField, TimestampField, timestamp_ms
 from api.http.protocol.list_limits import RECORDS_AND_HEADERS_MAX
+from api.http.writes.batch_entries import plain_fields
 from api.http.writes.records_v3 import Headers, SchemaIdField, header_fields
 from api.http.writes.request_writes import RECORDS_AT_ONCE
 from broker.steps import convert_in_runs
@@ -115,11 +115,7 @@ class PlainBody(Struct, gc=False):
     async def fields(self, now_ms: int) -> list[RecordFields]:
         if not self.headers_count:
             return [(record.key, record.value, (), now_ms) for record in self.records]
-
-        def convert(some: Sequence[PlainRecord]) -> list[RecordFields]:
-            return [(record.key, record.value, list(map(astuple, record.headers)), now_ms) for record in some]
-
-        return await convert_in_runs(convert, self.records, count=RECORDS_AT_ONCE)
+        return await convert_in_runs(lambda some: plain_fields(some, now_ms), self.records, count=RECORDS_AT_ONCE)
 
 
 class DetailedBody(Struct, gc=False):

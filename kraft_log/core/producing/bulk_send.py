@@ -18,16 +18,19 @@ from kraft_log.errors import KraftError, OutcomeUnknown, Progress
 from kraft_log.records import Message, to_bytes, to_document, to_headers
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
     from kraft_log.core.producing.pending_writes import PendingWrite
     from kraft_log.core.requests.session import Session
+    from kraft_log.records import Header
 
     Writes = list[tuple[PendingWrite, Sequence[int]]]
     """The write to each partition of a run, with the indexes of its rows."""
 
 _PLAIN_KEYS: Final = frozenset({bytes, str, type(None)})
 _PLAIN_VALUES: Final = frozenset({bytes, str, dict})
+_PLAIN_DOCUMENTS: Final = frozenset({bytes, dict})
+"""With a schema, a text becomes a JSON string."""
 
 
 class Gathered(NamedTuple):
@@ -41,6 +44,33 @@ class Gathered(NamedTuple):
     """The size in usual requests, by the bytes or by the number of records."""
 
 
+class _LastHeaders:
+    """Converts the headers of messages, but only once while the messages share a dict that has not changed."""
+
+    def __init__(self) -> None:
+        self._given: object = None
+        self._items: list[tuple[str, object]] | None = None
+        """What the shared dict has held, if none of that can change in place."""
+        self._converted: tuple[list[Header], int] = [], 0
+
+    def convert(self, given: Mapping[str, object]) -> tuple[list[Header], int]:
+        """Return the headers, and what they add to `Row.size`."""
+        items = None
+        if given is self._given and type(given) is dict:
+            if (items := [*given.items()]) == self._items:
+                return self._converted
+            if not _PLAIN_KEYS.issuperset(map(type, given.values())):
+                items = None
+        headers = to_headers(given)
+        size_bytes = 0
+        for header in headers:
+            size_bytes += len(header.name) + len(header.value or b"")
+        self._given = given
+        self._items = items
+        self._converted = headers, size_bytes
+        return self._converted
+
+
 class BulkSend:
     """The state of one call of `send_many`."""
 
@@ -51,6 +81,7 @@ class BulkSend:
         self._write_run = write_run
         self._schema = schema
         self._trace = trace_headers()
+        self._last_headers = _LastHeaders()
         self._run_size = RunSize()
         self._begin_run()
 
@@ -76,8 +107,9 @@ class BulkSend:
         bytes_max = self._step * REQUEST_BYTES_MAX
         count_max = self._step * REQUEST_RECORDS_MAX
         due_s = self._due_s
-        is_plain = not self._schema
+        plain_values = _PLAIN_DOCUMENTS if self._schema else _PLAIN_VALUES
         trace = self._trace
+        convert_headers = self._last_headers.convert
         clock = present_clock()
         try:
             for message in messages:
@@ -87,20 +119,18 @@ class BulkSend:
                     size = len(message) + RECORD_OVERHEAD_BYTES
                 elif (
                     type(message) is Message
-                    and is_plain
                     and message.partition is None
                     and message.timestamp is None
                     and type(key := message.key) in _PLAIN_KEYS
-                    and type(value := message.value) in _PLAIN_VALUES
+                    and type(value := message.value) in plain_values
                 ):
                     value_bytes = value if type(value) is bytes else to_bytes(value)
                     key_bytes = key if type(key) is bytes else to_bytes(key)
                     row = Row(value_bytes, key_bytes)
-                    if message.headers is None:
-                        size = len(value_bytes or b"") + len(key_bytes or b"") + RECORD_OVERHEAD_BYTES
-                    else:
-                        row.headers = to_headers(message.headers)
-                        size = row.size
+                    size = len(value_bytes or b"") + len(key_bytes or b"") + RECORD_OVERHEAD_BYTES
+                    if message.headers is not None:
+                        row.headers, headers_bytes = convert_headers(message.headers)
+                        size += headers_bytes
                 else:
                     row = self._to_row(message)
                     size = row.size

@@ -4,6 +4,7 @@ import asyncio
 import socket
 import threading
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from kraft_log import AsyncClient, Job
@@ -14,7 +15,7 @@ from scripts.bench.peers.pump import TIMEOUT_S
 
 
 def _start_peer(stage: Stage) -> tuple[Any, Any, int]:
-    """Start a Redis for this row. Return the module `dramatiq`, its broker, and the id of the server's process."""
+    """Start a Redis for this row. Return the module `dramatiq`, a maker of its brokers, and the server's pid."""
     import dramatiq  # type: ignore[import-not-found]  # optional  # noqa: PLC0415 - only these rows need it
     import dramatiq.brokers.redis  # type: ignore[import-not-found]  # optional  # noqa: PLC0415 - as above
 
@@ -24,11 +25,12 @@ def _start_peer(stage: Stage) -> tuple[Any, Any, int]:
     command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), *durability]
     redis = stage.of_row.enter_context(running(command, stage.directory))
     wait_for_port(port, redis, stage.directory)
-    return dramatiq, dramatiq.brokers.redis.RedisBroker(host="127.0.0.1", port=port), redis.pid
+    return dramatiq, partial(dramatiq.brokers.redis.RedisBroker, host="127.0.0.1", port=port), redis.pid
 
 
 def enqueue(stage: Stage, count: int) -> Sides:
-    dramatiq, broker, redis_pid = _start_peer(stage)
+    dramatiq, new_broker, redis_pid = _start_peer(stage)
+    broker = new_broker()
 
     def mail(to: str, number: int) -> None:
         """Do nothing, because no worker runs."""
@@ -68,7 +70,7 @@ def _counting_task(count: int) -> tuple[Callable[..., None], set[int], threading
 
 def work(stage: Stage, slots: int, count: int, *, is_async: bool = False) -> Sides:
     """One worker runs a backlog of empty tasks. The peer's tasks always run in threads."""
-    dramatiq, broker, redis_pid = _start_peer(stage)
+    dramatiq, new_broker, redis_pid = _start_peer(stage)
 
     def own() -> None:
         mail, numbers, done = _counting_task(count)
@@ -94,11 +96,12 @@ def work(stage: Stage, slots: int, count: int, *, is_async: bool = False) -> Sid
 
     def peer() -> None:
         mail, numbers, done = _counting_task(count)
-        actor = dramatiq.actor(mail, broker=broker, actor_name=unique_name(), queue_name=unique_name())
+        broker = new_broker()  # a stopped worker stays registered with its broker
+        actor = dramatiq.actor(mail, broker=broker, queue_name=unique_name())
         for number in range(count):
             actor.send("ann@example.com", number)
         with stage.timed([redis_pid]):
-            worker = dramatiq.Worker(broker, queues={actor.queue_name}, worker_threads=slots, worker_timeout=100)
+            worker = dramatiq.Worker(broker, worker_threads=slots, worker_timeout=100)
             worker.start()
             done.wait(TIMEOUT_S)
             worker.stop()

@@ -7,13 +7,13 @@ import queue
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import fastavro
 from aiokafka import AIOKafkaProducer
 
 from kraft_log import AsyncClient, Message
-from scripts.bench.clients.stage import Headers, Pair, Sides, Stage, pairs_of, produce_all, unique_name
+from scripts.bench.clients.stage import Headers, Pair, Sides, Stage, check_count, pairs_of, produce_all, unique_name
 from scripts.bench.peers.pump import TIMEOUT_S, fail
 
 COROUTINES: Final = 64
@@ -54,6 +54,36 @@ def send_many(
                 write(pairs)
 
     return Sides(partial(side, own), partial(side, partial(produce_all, stage.producer(), topic, headers=headers)))
+
+
+def send_with_own_headers(stage: Stage, partitions: int, count: int, size_bytes: int) -> Sides:
+    """Each record has another trace id, so that no work for its headers can be shared."""
+    topic = stage.topic(partitions)
+    records = [
+        (key, value, {"traceparent": b"00-%032x-%016x-01" % (number, number), "source": b"shop"})
+        for number, (key, value) in enumerate(pairs_of(count, size_bytes))
+    ]
+    producer = stage.producer()
+
+    def own(some: Sequence[Any]) -> None:
+        stage.client.send_many(topic, (Message(value, key, headers) for key, value, headers in some))
+
+    def peer(some: Sequence[Any]) -> None:
+        for key, value, headers in some:
+            while True:
+                try:
+                    producer.produce(topic, value, key, headers=headers)
+                    break
+                except BufferError:
+                    producer.poll(0.005)
+        check_count(producer.flush(TIMEOUT_S), 0)
+
+    def side(write: Callable[[Sequence[Any]], None]) -> None:
+        write(records[:1000])
+        with stage.timed_write(topic, count):
+            write(records)
+
+    return Sides(partial(side, own), partial(side, peer))
 
 
 def register_schema(stage: Stage, topic: str) -> bytes:

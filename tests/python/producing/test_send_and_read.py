@@ -302,3 +302,18 @@ def test_a_timestamp_or_partition_that_is_no_whole_number_is_refused(kraft_clien
         with pytest.raises(ValueError, match=f"{field} must be a whole number from 0"):
             kraft_client.send(topic, "x", **{field: number})
     assert list(kraft_client.read(topic)) == []
+
+
+def test_messages_that_share_a_dict_of_headers_get_what_it_held_at_their_time(kraft_client, topic):
+    def messages():
+        headers = {"a": "x"}
+        for change in ({}, {}, {}, {"a": "y"}, {"a": 1}, {"a": True}, {"a": (items := [])}, {}):
+            headers.update(change)
+            yield Message("v", headers=headers)
+        items.append(1)
+        yield Message("v", headers=headers)
+        yield Message("v", "key")
+
+    kraft_client.send_many(topic, messages())
+    found = [record.headers.get("a") for record in kraft_client.read(topic)]
+    assert found == [b"x", b"x", b"x", b"y", b"1", b"true", b"[]", b"[]", b"[1]", None]
