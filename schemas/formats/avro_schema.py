@@ -10,6 +10,7 @@ from schemas.errors import RegistryError, invalid_schema
 from schemas.formats.avro_dialect import in_order_of_use, without_comments
 from schemas.formats.avro_normal_form import normal_form
 from schemas.formats.avro_payloads import AvroPayloads
+from schemas.formats.avro_plain_writer import PlainWriter
 from schemas.formats.avro_types import AvroParser
 from schemas.formats.avro_units import changed_units
 from schemas.formats.avro_value_types import avro_value_types
@@ -68,12 +69,20 @@ class AvroSchema(ParsedSchema):
         """The converters for the two JSON forms, with the value of `is_v2` as the key."""
         return {is_v2: JsonConverter(self._payloads.names, is_v2=is_v2) for is_v2 in (False, True)}
 
+    @cached_property
+    def _plain_writers(self) -> dict[bool, PlainWriter]:
+        return {is_v2: PlainWriter(self._type, is_v2=is_v2) for is_v2 in (False, True)}
+
     def value_types(self) -> SchemaTypes:
         return avro_value_types(self._type, self._converters[False])
 
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:
-        value = self._converters[is_v2].convert(self._type, parse_value(document, is_exact=True))
-        return bytes(value) if self._type.kind == "bytes" else self._payloads.write(value)
+        value = parse_value(document, is_exact=True)
+        if self._type.kind == "bytes":
+            return bytes(self._converters[is_v2].convert(self._type, value))
+        if (payload := self._plain_writers[is_v2].write(value)) is not None:
+            return payload
+        return self._payloads.write(self._converters[is_v2].convert(self._type, value))
 
     def decode(self, payload: bytes, *, is_v2: bool) -> bytes:
         return msgspec.json.encode(self._read(payload, is_v2=is_v2))

@@ -39,7 +39,7 @@ def _rank_for_text(branch: AvroType) -> int:
     return 2 if branch.kind in ("bytes", "fixed") else 0
 
 
-def _json_types(branch: AvroType) -> tuple[type, ...]:
+def json_types(branch: AvroType) -> tuple[type, ...]:
     """Return which of the types int, float and str a JSON value may have if this branch is to accept it."""
     if branch.kind in _FRACTIONAL or is_decimal(branch):
         return int, float, str  # "NaN" is a text
@@ -76,7 +76,7 @@ class UnionRules:
             order = self.text_order
             if json_type is not str:
                 order = sorted(range(len(branches)), key=lambda at: rank_for_number(branches[at], 0))
-            takers = [at for at in order if json_type in _json_types(branches[at])]
+            takers = [at for at in order if json_type in json_types(branches[at])]
             doubtful.update((at, json_type) for at in takers if at != takers[0] or branches[at].kind in self.twins)
         return doubtful
 

@@ -118,6 +118,18 @@ def _shortest(value: float) -> float:
     return float(f"{value:.9g}")
 
 
+def octets(kind: AvroType, value: str | bytes, *, is_v2: bool) -> bytes:
+    """Return the content of a value of the kind bytes or fixed. Raise MismatchError if it does not fit."""
+    if isinstance(value, str):
+        try:
+            value = value.encode("latin-1") if is_v2 else base64.b64decode(value, validate=True)
+        except (binascii.Error, ValueError):
+            raise MismatchError(f"must be bytes in {'Latin-1' if is_v2 else 'base64'}") from None
+    if kind.kind == "fixed" and len(value) != kind.attributes["size"]:
+        raise MismatchError(f"must have {kind.attributes['size']} bytes, not {len(value)}")
+    return value
+
+
 class _RulesByUnion(dict[AvroType, UnionRules]):
     def __missing__(self, union: AvroType) -> UnionRules:
         return self.setdefault(union, UnionRules(union))
@@ -152,7 +164,7 @@ class JsonConverter:
             case "float" | "double", int() | float() if not isinstance(value, bool):
                 return self._float(value, _BITS[kind.kind])
             case "bytes" | "fixed", str() | bytes():
-                return self._octets(kind, value)
+                return octets(kind, value, is_v2=self.is_v2)
             case "enum", str() if value in kind.attributes["symbols"]:
                 return kind.attributes["symbols"].index(value)
             case "array", list():
@@ -177,16 +189,6 @@ class JsonConverter:
         except MismatchError as mismatch:
             mismatch.location.append(step)
             raise
-
-    def _octets(self, kind: AvroType, value: str | bytes) -> bytes:
-        if isinstance(value, str):
-            try:
-                value = value.encode("latin-1") if self.is_v2 else base64.b64decode(value, validate=True)
-            except (binascii.Error, ValueError):
-                raise MismatchError(f"must be bytes in {'Latin-1' if self.is_v2 else 'base64'}") from None
-        if kind.kind == "fixed" and len(value) != kind.attributes["size"]:
-            raise MismatchError(f"must have {kind.attributes['size']} bytes, not {len(value)}")
-        return value
 
     def _record(self, kind: AvroType, value: dict[str, Any]) -> dict[str, Any]:
         if unknown := value.keys() - {field.name for field in kind.fields}:

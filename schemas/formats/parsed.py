@@ -5,6 +5,8 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from typing import Any, Final, NoReturn, Self
 
+import msgspec
+
 from schemas.errors import MismatchError, invalid_schema, shorten
 from schemas.model import DEPTH_MAX
 from schemas.value_types import SchemaTypes
@@ -137,6 +139,8 @@ _PLAIN: Final = json.JSONDecoder(parse_constant=_refuse_constant)
 _EXACT: Final = json.JSONDecoder(
     parse_constant=_refuse_constant, parse_float=WrittenNumber, object_pairs_hook=_unique_members
 )
+_decode_compact: Final = msgspec.json.Decoder(float_hook=WrittenNumber).decode
+_encode_compact: Final = msgspec.json.Encoder(enc_hook=lambda number: msgspec.Raw(str(number))).encode
 
 
 def parse_value(document: bytes, *, is_exact: bool = False) -> Any:
@@ -145,6 +149,13 @@ def parse_value(document: bytes, *, is_exact: bool = False) -> Any:
     `is_exact` is for JSON that is converted, and so must lose nothing here. Each fraction is then a `WrittenNumber`,
     and an object that has a name twice is refused.
     """
+    if is_exact:
+        try:
+            # This parser is faster, but drops a name that comes twice. It has lost nothing if the same text results.
+            if _encode_compact(value := _decode_compact(document)) == document:
+                return value
+        except (ValueError, RecursionError):
+            pass  # the other parser decides, and explains
     try:
         return (_EXACT if is_exact else _PLAIN).decode(document.decode())
     except ValueError as error:

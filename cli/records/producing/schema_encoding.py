@@ -5,7 +5,6 @@ The node's first answer names a schema id, and all later requests use that id, s
 
 from __future__ import annotations
 
-import base64
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -13,14 +12,16 @@ from cli.records.inputs.line_runs import InputRun, RunSplitter
 from cli.records.schema_types import fetch_types, schema_type_of
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
+from kraft_log.core.producing.pending_writes import encoding_call, read_encoded
 from kraft_log.core.producing.write_plan import RUN_BYTES
+from kraft_log.errors import Refused
 from schemas.framing import KEY_HEADER, VALUE_HEADER
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from cli.client.http_client import HttpClient
-    from kraft_log.api_types import EncodedDocument, EncodeRequest
+    from kraft_log.core.producing.pending_writes import Encoded
     from schemas.value_types import SchemaTypes
 
 
@@ -33,13 +34,8 @@ class SchemaEncoder:
         self._topic = topic
         self._part = part
         self._noun = noun
-        self._choice: EncodeRequest = {"documents": [], "subject": subject or f"{topic}-{part}"}
         # This fixes the schema id, and reports a missing subject before the operator types the first line.
-        self._encode([])
-
-    @property
-    def schema_id(self) -> int:
-        return self._choice["schema_id"] or 0
+        self.schema_id = self._encode([], subject=subject or f"{topic}-{part}").schema_id
 
     def types(self) -> SchemaTypes:
         return fetch_types(self._client, self._topic, self.schema_id)
@@ -59,11 +55,11 @@ class SchemaEncoder:
             yield from self.encode_each(documents[: len(documents) // 2])
             yield from self.encode_each(documents[len(documents) // 2 :])
             return
-        for result in self._encode(documents):
-            if "error" in result:
-                yield f"the {self._part} does not fit schema {self.schema_id}: {result['error']}"
+        for result in self._encode(documents, schema_id=self.schema_id).results:
+            if result.data is None:
+                yield f"the {self._part} does not fit schema {self.schema_id}: {result.error}"
             else:
-                yield base64.b64decode(result["data"])
+                yield result.data
 
     def encode_all(self, runs: Iterator[InputRun]) -> Iterator[InputRun]:
         """Yield the runs with their keys or values encoded.
@@ -94,8 +90,9 @@ class SchemaEncoder:
             if failure is not None:
                 raise failure
 
-    def _encode(self, contents: list[bytes]) -> list[EncodedDocument]:
-        documents = [base64.b64encode(content).decode() for content in contents]
-        answer = self._client.api.encode_records(self._topic, self._choice | {"documents": documents})
-        self._choice = {"documents": [], "schema_id": answer["schema_id"]}
-        return answer["results"]
+    def _encode(self, documents: list[bytes], **choice: object) -> Encoded:
+        answer = self._client.request(encoding_call(self._topic, documents, **choice))
+        try:
+            return read_encoded(answer.body, len(documents))
+        except Refused as error:
+            raise Failure(f"{self._client.server}: {error}") from error

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import base64
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -18,6 +18,7 @@ from kraft_log.errors import KraftError, Refused
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from kraft_log.core.protocol.calls import Call
     from kraft_log.core.requests.session import Session
     from kraft_log.core.runtimes.runtime import Signal
     from kraft_log.records import Header
@@ -82,28 +83,60 @@ class PendingWrite(Struct, eq=False):
         return [self.rows[part] for part in batch_slices(row.size for row in self.rows)]
 
 
+class EncodedValue(Struct, gc=False):
+    """A node's result for one document: its bytes, or why it does not fit the schema."""
+
+    data: bytes | None = None
+    error: str = ""
+
+
+class Encoded(Struct, gc=False):
+    schema_id: int
+    results: list[EncodedValue]
+
+
+_decode_encoded: Final = msgspec.json.Decoder(Encoded).decode
+
+
+def encoding_call(topic: str, documents: Sequence[bytes | None], **choice: object) -> Call[object]:
+    """Return the call of `records:encode`. msgspec makes the base64 of all documents in one step."""
+    body = msgspec.json.encode({"documents": documents, **choice})
+    return CALLS.encode_records(topic, {"documents": []})._replace(body=body, is_write=False)
+
+
+def read_encoded(body: bytes, count: int) -> Encoded:
+    """Decode the response to an `encoding_call` with `count` documents. Raises Refused if it is not that."""
+    with suppress(msgspec.DecodeError):
+        if len((encoded := _decode_encoded(body)).results) == count:
+            return encoded
+    raise Refused("the response does not have the encoded values: is this the HTTP listener of a node?")
+
+
 async def apply_schema(session: Session, topic: str, candidates: Sequence[PendingWrite]) -> None:
     """Have a node encode the values that need the topic's schema. A value that does not fit fails its write."""
     writes = [write for write in candidates if write.needs_schema]
     for write in writes:
         write.needs_schema = False
-    owned = [(write, row) for write in writes for row in write.rows if row.value is not None]
-    if not owned:
+    documents = [row.value for write in writes for row in write.rows if row.value is not None]
+    if not documents:
         return
-    call = CALLS.encode_records(topic, {"documents": [base64.b64encode(row.value or b"").decode() for _, row in owned]})
     left_s = min(write.run.deadline_s for write in writes) - monotonic()
     try:
-        answer = await session.ask(call._replace(is_write=False), timeout_s=left_s, _limits_whole_call=True)
+        answer = await session.request(encoding_call(topic, documents), timeout_s=left_s, _limits_whole_call=True)
+        results = iter(read_encoded(answer.body, len(documents)).results)
     except KraftError as error:
         for write in writes:
             write.error = own_copy(error)
         return
-    for (write, row), result in zip(owned, answer["results"], strict=True):
-        if "data" in result:
-            row.value = base64.b64decode(result["data"])
-        elif write.error is None:
-            message = f"a value does not fit the schema of topic {topic!r}: {result['error']}"
-            write.error = Refused(message, 422, {"error_code": PAYLOAD, "message": message})
+    for write in writes:
+        for row in write.rows:
+            if row.value is None:
+                continue
+            if (result := next(results)).data is not None:
+                row.value = result.data
+            elif write.error is None:
+                message = f"a value does not fit the schema of topic {topic!r}: {result.error}"
+                write.error = Refused(message, 422, {"error_code": PAYLOAD, "message": message})
 
 
 def own_copy(error: BaseException) -> BaseException:
