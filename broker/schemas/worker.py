@@ -153,6 +153,7 @@ def _compare(job: Compare) -> Iterator[list[str]]:
 def _convert(job: Convert) -> Iterator[bytes | str]:
     parsed = _schemas()[job.definition]
     until_s = time.process_time() + SLICE_CPU_S
+    earliest_end_s = time.monotonic() + SLICE_CPU_S  # to read the CPU time takes as long as to convert a small item
     size_bytes = done_count = 0
     while job.conversion == "decode" and (decoded := _decode_together(parsed, job, done_count)):
         yield from decoded
@@ -175,7 +176,7 @@ def _convert(job: Convert) -> Iterator[bytes | str]:
         else:
             size_bytes += len(converted)
             yield converted if len(converted) <= DECODED_BYTES_MAX else f"it has more than {DECODED_BYTES_MAX:,} bytes"
-        if size_bytes > RESULT_BYTES or time.process_time() > until_s:
+        if size_bytes > RESULT_BYTES or (time.monotonic() > earliest_end_s and time.process_time() > until_s):
             return
 
 

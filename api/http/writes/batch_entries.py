@@ -33,7 +33,8 @@ def plain_fields(records: Sequence[Any], now_ms: int) -> list[RecordFields]:
             former = given
             # The garbage collector soon ignores a tuple of such values, but would visit a list again and again.
             headers = tuple([(header.name, header.value) for header in given])
-        fields.append((record.key, record.value, headers, now_ms))
+        time_ms = now_ms if (given_ms := record.timestamp) is None else given_ms
+        fields.append((record.key, record.value, headers, time_ms))
     return fields
 
 

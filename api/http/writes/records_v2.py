@@ -99,6 +99,7 @@ class PlainRecord(Struct, gc=False, forbid_unknown_fields=True):
     key: bytes | None = None
     value: bytes | None = None
     headers: Annotated[tuple[_PlainHeader, ...], Meta(max_length=PLAIN_HEADERS_MAX)] = ()
+    timestamp: TimestampField | None = None
 
 
 class _PlainRecords(Struct, gc=False, forbid_unknown_fields=True):
@@ -106,7 +107,7 @@ class _PlainRecords(Struct, gc=False, forbid_unknown_fields=True):
 
 
 class PlainBody(Struct, gc=False):
-    """The usual MessagePack body, whose records have only keys and values of bytes, and a few headers."""
+    """The usual MessagePack body, whose records have only keys and values of bytes, a few headers, and times in ms."""
 
     records: list[PlainRecord]
     size_bytes: int
@@ -114,7 +115,10 @@ class PlainBody(Struct, gc=False):
 
     async def fields(self, now_ms: int) -> list[RecordFields]:
         if not self.headers_count:
-            return [(record.key, record.value, (), now_ms) for record in self.records]
+            return [
+                (record.key, record.value, (), now_ms if record.timestamp is None else record.timestamp)
+                for record in self.records
+            ]
         return await convert_in_runs(lambda some: plain_fields(some, now_ms), self.records, count=RECORDS_AT_ONCE)
 
 
