@@ -37,6 +37,7 @@ def _partitions(client: HttpClient, group: str, topic: str) -> list[GroupPartiti
         raise Failure(f"{printable(group)} is a queue: {advice}", ExitCode.CONFLICT)
     rows = [row for row in client.api.list_consumer_lags(group)["data"] if row["topic_name"] == topic]
     if not rows:
+        client.api.get_topic(topic)  # fails if the list has omitted the topic, because the user may not describe it
         raise Failure(printable(f"group {group} has no offsets in topic {topic}"), ExitCode.NOT_FOUND)
     if any(row["consumer_id"] is not None for row in rows):
         message = f"group {group} still reads topic {topic}: stop those consumers first"

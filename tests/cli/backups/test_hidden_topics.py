@@ -74,6 +74,16 @@ async def test_a_dry_run_does_not_deny_the_letters_that_it_may_not_see(kraft, so
 
 
 @pytest.mark.ci
+async def test_offsets_in_a_hidden_topic_do_not_count_as_deleted(kraft, source, as_team):
+    await kraft(source, "group", "seek", "billing", "--to", "start", "-t", "t")
+    await kraft(source, "acl", "grant", "team", "delete", "-g", "billing")
+    deletion = "group", "delete", "billing", "-t", "t"
+    assert "needs DESCRIBE on topic 't'" in (await as_team(*deletion, "--if-exists", code=6)).err
+    await kraft(source, "acl", "grant", "team", "read", "t")
+    assert "Deleted the offsets" in (await as_team(*deletion)).out
+
+
+@pytest.mark.ci
 async def test_a_broker_with_hidden_replicas_does_not_count_as_empty(source, as_team):
     acl = {"resource_type": "CLUSTER", "resource_name": "kafka-cluster", "pattern_type": "LITERAL", "host": "*"}
     await source.http(
