@@ -87,7 +87,8 @@ def _expiry(
             starts[log.partition] = NewStart(keeps_some=True)
         elif kept is not None:
             present_start = kept.end_offset - kept.expiring_count
-            starts[log.partition] = NewStart(present_start + counts.expiring_count)
+            new_start = present_start + counts.expiring_count
+            starts[log.partition] = NewStart(new_start, has_transactions=counts.has_transactions)
     spares_queues = retention.waits and retention.size_bytes < 0 and not becomes_compacted
     shortening = Shortening(change.topic, {} if spares_queues else starts)
     if not may_describe_topic(change.topic.name):

@@ -71,17 +71,20 @@ def _of_queue(image: Image, bounds: Bounds, queue: ReadingQueue) -> Iterator[Con
         letters = counted(dead_count, "dead letter")
         sentence = f"Queue {name} has {letters}, which can't be retried or resent afterwards."
         yield loss_now(sentence, dead_letters=dead_count)
-    finished_count = sum(
-        max(0, progress.start_offset - counts.start_offset)
+    known = [
+        (progress, counts)
         for progress in partitions
         if (counts := bounds.get((progress.topic_id, progress.partition))) is not None
-    )
+    ]
+    finished_count = sum(max(0, progress.start_offset - counts.start_offset) for progress, counts in known)
     lags = [progress.lag for progress in partitions]
     lag = None if None in lags or hidden_ids else sum(filter(None, lags))
     if hidden_ids:
         jobs = "may have jobs in topics that you may not describe"
     elif finished_count or lag != 0:
         unfinished = "an unknown number of unfinished jobs" if lag is None else counted(lag, "unfinished job")
+        if lag and any(progress.lag and counts.has_transactions for progress, counts in known):
+            unfinished = f"up to {unfinished}"  # the lag includes markers and aborted records
         jobs = f"has {unfinished}, and its topics still hold about {counted(finished_count, 'finished job')}"
     else:
         return

@@ -23,6 +23,8 @@ class NewStart(NamedTuple):
     offset: int = MAX_INT64
     keeps_some: bool = False
     """Whether some of those records stay, as in a compaction."""
+    has_transactions: bool = False
+    """Whether some of those offsets may be markers or aborted records, which a queue's lag counts as jobs."""
 
 
 class Shortening(NamedTuple):
@@ -52,7 +54,8 @@ class _QueueLoss:
         self.jobs_count += min(progress.lag, new_start.offset - progress.start_offset)
         # Jobs end in any order, and only the leader knows on which side of the new start the finished ones lie.
         has_finished_later_jobs = progress.lag < progress.end_offset - progress.start_offset
-        if new_start.keeps_some or (has_finished_later_jobs and new_start.offset < progress.end_offset):
+        may_count_finished_jobs = has_finished_later_jobs and new_start.offset < progress.end_offset
+        if new_start.keeps_some or may_count_finished_jobs or (new_start.has_transactions and progress.lag):
             self.is_exact = False
 
     def consequences(self, group_id: str) -> Iterator[Consequence]:

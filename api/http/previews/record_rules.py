@@ -53,7 +53,7 @@ def _shortening(topic: Topic, bounds: Bounds, offsets: Mapping[int, int], *, del
     for index, offset in offsets.items():
         counts = bounds.get((topic.topic_id, index))
         if counts is None or min(offset, counts.end_offset) > counts.start_offset:
-            starts[index] = NewStart(offset)
+            starts[index] = NewStart(offset, has_transactions=counts is not None and counts.has_transactions)
     return Shortening(topic, starts, deletes_topic)
 
 

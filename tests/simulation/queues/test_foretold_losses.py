@@ -147,6 +147,20 @@ async def test_jobs_in_a_partition_where_the_queue_has_not_started_count_as_unkn
         assert (refused.exit_code, "mails will lose an unknown number" in refused.stderr) == (1, True), refused
 
 
+@scenario()
+async def test_jobs_of_transactions_are_counted_as_an_upper_bound(site):
+    await site.run("topic create jobs -p 1")
+    await site.run("group seek mails --to start -t jobs --queue")
+    entry = {"topic_name": "jobs", "value": {"type": "STRING", "data": "job"}}
+    await site.must("POST", "/records:batch", {"atomic": True, "entries": [entry]})
+    await site.wait(1)  # for the marker, which takes a second offset
+    for command in ("topic delete jobs", "topic trim jobs -o end", "topic config jobs -c retention.ms=1"):
+        refused = await site.cluster.kraft(*command.split(), says_yes=False)
+        assert "mails will lose up to 2 unfinished jobs" in refused.stderr, refused
+    deleted = await site.cluster.kraft("group", "delete", "mails", says_yes=False)
+    assert "mails has up to 2 unfinished jobs" in deleted.stderr, deleted
+
+
 def test_a_coordinator_of_the_previous_release_makes_the_jobs_unknown_at_once(monkeypatch):
     async def play(site):
         await site.create("jobs", 2, "-c retention.ms=-1")
