@@ -15,7 +15,10 @@ PASSWORD = "a password for the relay"
 
 @pytest.fixture
 def clients(tmp_path, monkeypatch):
-    """The administrator's client, and a function that connects as a user. `old` and `new` may write to `orders`."""
+    """The administrator's client, and a function that connects as a user.
+
+    `old` and `new` may write to `orders`, and `worker` may also work on it.
+    """
     cluster = SecureCluster(tmp_path)
     cluster.run("up", "-n", "3", "--secure", "--host", "localhost", "--any-port", "-q")
     monkeypatch.chdir(tmp_path)
@@ -24,9 +27,11 @@ def clients(tmp_path, monkeypatch):
         with Client() as admin:
             for topic in ("orders", "secrets"):
                 admin.create_topic(topic, partitions=1)
-            for user in ("old", "new"):
+            for user in ("old", "new", "worker"):
                 admin.api.create_user({"user_name": user, "password": PASSWORD})
                 cluster.run("acl", "grant", user, "write", "orders")
+            cluster.run("acl", "grant", "worker", "read", "orders", "-g", "orders")
+            cluster.run("acl", "grant", "worker", "create", "dlq.orders")
             authority = tmp_path / "kraft-data/security/ca.pem"
             yield (
                 admin,
@@ -55,7 +60,16 @@ def test_logins_and_permissions_lose_and_repeat_no_row(sqlite_engine, clients):
             outbox.relay(drain=True)
         assert values(admin.read("orders")) == ["a", "b", "c", "d", "e"]
         assert failures(old) == [(forbidden, "refused"), (doubtful, "in_doubt")]
+        note = Queue("orders").task(name="note")(lambda: None)
         with engine.begin() as tx:
-            Queue("orders").task(name="note")(lambda: None).using(outbox=tx).enqueue()
+            early = note.using(outbox=tx).enqueue().ref
         assert new.relay(drain=True) == 1
         assert admin.api.get_topic_config("orders", "retention.jobs")["value"] == "true"
+    with connect("worker") as client:
+        outbox = Outbox(engine, client=client)
+        with pytest.raises(Refused, match="no share group"):
+            outbox.cancel(early)
+        with engine.begin() as tx:
+            late = note.using(outbox=tx).enqueue().ref
+        assert outbox.relay(drain=True) == 1
+        assert [outbox.cancel(ref) for ref in (early, late)] == ["cancelled", "cancelled"]
