@@ -8,6 +8,7 @@ import base64
 import binascii
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import cached_property, partial
 from typing import Any, Final, Self
 
@@ -42,6 +43,7 @@ _MAP_ENTRY: Final = re.compile(r"\boption\s+map_entry\s*=\s*true\s*;")
 _MAP_ENTRY_MARK: Final = "this_is_a_map_entry"
 _OPTION_OF_CONFLUENT: Final = re.compile(r"\((confluent\.\w+_meta)\)")
 _BARE_DEFAULT_OF_BYTES: Final = re.compile(r"(\bbytes \w+ = \d+ \[[^;]*?\bdefault = )([^\"'\n,\]]*)(?=[\n,\]])")
+_NOTHING: Final = object()
 
 
 class ProtobufSchema(ParsedSchema):
@@ -153,11 +155,19 @@ class ProtobufSchema(ParsedSchema):
             raise MismatchError(f"the schema has no message with the indexes {indexes}")
         return message_factory.GetMessageClass(self._pool.FindMessageTypeByName(name))()
 
-    def encode(self, document: bytes, *, is_v2: bool) -> bytes:  # noqa: ARG002 - both spellings of names are read
+    @cached_property
+    def _first_message(self) -> tuple[Any, frozenset[str]]:
+        """The class of the messages that `encode` writes, and the names of its plain fields."""
         message = self._new_message([0])
-        value = self._values.exact(message.DESCRIPTOR.full_name, parse_value(document, is_exact=True))
+        return type(message), _plain_names(message.DESCRIPTOR)
+
+    def encode(self, document: bytes, *, is_v2: bool) -> bytes:  # noqa: ARG002 - both spellings of names are read
+        message_class, plain_names = self._first_message
+        value = self._values.exact(message_class.DESCRIPTOR.full_name, parse_value(document, is_exact=True))
+        message, rest = _with_plain_fields(message_class, plain_names, value)
         try:
-            json_format.ParseDict(value, message, descriptor_pool=self._pool)
+            if rest is not _NOTHING:
+                json_format.ParseDict(rest, message, descriptor_pool=self._pool)
             return FIRST_MESSAGE + bytes(message.SerializeToString())
         except (json_format.ParseError, EncodeError) as error:
             raise MismatchError(shorten(" ".join(str(error).split()), 400)) from None
@@ -267,3 +277,30 @@ def _read_options(pool: Any, options: Any) -> Any:
         if extension.message_type is not None:
             message_factory.GetMessageClass(extension.message_type)
     return message_factory.GetMessageClass(kind).FromString(options.SerializeToString())
+
+
+def _plain_names(descriptor: Any) -> frozenset[str]:
+    """Return the fields that the message's constructor sets from checked JSON just as `ParseDict` does."""
+    if descriptor.full_name.startswith("google.protobuf."):  # such a type may have a JSON form of its own
+        return frozenset()
+    other_json_names = {field.json_name for field in descriptor.fields if field.json_name != field.name}
+    return frozenset(
+        field.name
+        for field in descriptor.fields
+        if field.message_type is None
+        and field.type != field.TYPE_BYTES
+        and field.name not in other_json_names
+        and (field.enum_type is None or field.enum_type.full_name != "google.protobuf.NullValue")
+        and (field.containing_oneof is None or len(field.containing_oneof.fields) == 1)
+    )
+
+
+def _with_plain_fields(message_class: Any, plain_names: frozenset[str], value: Any) -> tuple[Any, Any]:
+    """Return a message with the plain fields of `value`, and what is left for `ParseDict`, which is far slower."""
+    if plain_names:
+        with suppress(TypeError, ValueError):  # `ParseDict` reads such a value, as "NaN", or explains its fault
+            if plain_names.issuperset(value):
+                return message_class(**value), _NOTHING
+            plain = {name: member for name, member in value.items() if name in plain_names}
+            return message_class(**plain), {name: member for name, member in value.items() if name not in plain}
+    return message_class(), value

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import random
 
 import pytest
 from google.protobuf import descriptor_pb2, struct_pb2, type_pb2
@@ -180,3 +181,43 @@ def test_a_whole_number_is_not_rounded_through_a_float():
 
 def test_all_built_in_files_are_there():
     protobuf(proto("message A {}", *sorted(BUILT_IN_FILES))).check_new()
+
+
+@pytest.mark.parametrize("syntax", ["proto2", "proto3"])
+def test_plain_fields_are_written_as_the_librarys_parser_of_json_writes_them(syntax, monkeypatch):
+    text = f"""syntax = "{syntax}"; enum Size {{ S = 0; M = 1; }} message Order {{
+        optional string a = 1; optional uint64 b = 2; optional float c = 3; optional bool d = 4; optional Size e = 5;
+        repeated double f = 6; optional bytes g = 7; optional Order h = 8; oneof o {{ int32 i = 9; int32 j = 10; }}
+        optional sint32 k_l = 11; repeated Size m = 12; optional string self = 13; }}"""
+    choices = {
+        "a": ["", "é", "\ud800"],
+        "b": [0, 2**64 - 1, "7"],
+        "c": [0, -0.0, 0.1, "NaN", "-Infinity", 3.4028235e38],
+        "d": [False, True],
+        "e": ["S", "M", 1, 5],
+        "f": [[], [1, 0.5], ["NaN"]],
+        "g": ["AA=="],
+        "h": [{}, {"a": "x"}],
+        **{name: [0, 1] for name in ("i", "j", "k_l", "kL", "unknown")},
+        "m": [["M", 0], [7]],
+        "self": ["x"],
+    }
+    rng = random.Random(1)
+    documents = [
+        json.dumps({name: rng.choice([None, *choices[name]]) for name in rng.sample(list(choices), 3)}).encode()
+        for _ in range(1500)
+    ]
+
+    def outcomes():
+        schema, found = parse("PROTOBUF", text), []
+        for document in documents:
+            try:
+                found.append(schema.encode(document, is_v2=False))
+            except MismatchError as mismatch:
+                found.append(str(mismatch))
+        return found
+
+    quick = outcomes()
+    monkeypatch.setattr("schemas.formats.protobuf_schema._plain_names", lambda _: frozenset())
+    assert quick == outcomes()
+    assert sum(isinstance(outcome, bytes) for outcome in quick) > 700
