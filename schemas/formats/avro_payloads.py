@@ -22,6 +22,8 @@ EMPTY_VALUES_MAX: Final = 100_000
 MARK_BYTES: Final = 8
 _EMPTY: Final = {"logicalType": "without-bytes"}
 """A made-up logical type for values that take no bytes. It makes fastavro call `_EmptyValues.count` for each one."""
+_EMPTY_FIXED: Final = {"type": "null", "logicalType": "empty-fixed"}
+"""Stands for a fixed of size 0, which Avro allows and fastavro refuses. It is read as empty bytes."""
 
 
 class _Union(list[Any]):
@@ -53,8 +55,9 @@ class _EmptyValues:
         return value
 
 
-for _kind in ("null", "record", "fixed"):
+for _kind in ("null", "record"):
     fastavro.read.LOGICAL_READERS[f"{_kind}-without-bytes"] = _EmptyValues.count
+fastavro.read.LOGICAL_READERS["null-empty-fixed"] = lambda *_: _EmptyValues.count(b"")
 
 
 class AvroPayloads:
@@ -85,7 +88,7 @@ class AvroPayloads:
             return _record(self._new_name(kind), {field.name: self._plain(field.type) for field in kind.fields})
         if kind.kind == "fixed":
             size = kind.attributes["size"]
-            return {"type": "fixed", "name": self._new_name(kind), "size": size, **({} if size else _EMPTY)}
+            return {"type": "fixed", "name": self._new_name(kind), "size": size} if size else _EMPTY_FIXED
         return {"null": {"type": "null", **_EMPTY}, "enum": "int"}.get(kind.kind, kind.kind)
 
     def _new_name(self, kind: AvroType) -> str:

@@ -414,3 +414,14 @@ def test_the_output_of_a_usual_union_is_not_tried_out(union, monkeypatch):
 def test_a_type_of_a_reference_is_found_by_its_name():
     schema = avro(record(("size", "Size"), namespace="shop"), size=enum("S", "M", namespace="shop"))
     assert schema.decode(b"\x02", is_v2=False) == b'{"size":"M"}'
+
+
+def test_a_fixed_of_size_0_takes_no_bytes_and_is_read_back():
+    empty = {"type": "fixed", "name": "Empty", "size": 0}
+    schema = avro(record(("one", empty), ("maybe", ["null", "Empty"]), ("many", {"type": "array", "items": "Empty"})))
+    document, payload = b'{"one":"","maybe":"","many":["",""]}', b"\x02\x04\x00"
+    assert schema.encode(document, is_v2=False) == payload
+    assert schema.encode(b'{"one":"","maybe":{"Empty":""},"many":["",""]}', is_v2=True) == payload
+    assert schema.decode(payload, is_v2=False) == document
+    with pytest.raises(MismatchError, match="values that take no bytes"):
+        schema.decode(b"\x02" + encode_varint(200_000), is_v2=False)
