@@ -387,7 +387,9 @@ class AsyncConsumer:
         return self._poll(checked_wait_s("timeout_s", timeout_s), self._holder)
 
     async def _poll(self, timeout_s: float, holder: _Holder | None) -> Record | None:
-        if (record := self._member.take_at_once(None, holder)) is not None:
+        # This may run in a task of its own, after the task that has asked has failed at its last record.
+        is_abandoned = holder is not None and (holder.has_failed() or holder.is_being_cancelled())
+        if not is_abandoned and (record := self._member.take_at_once(None, holder)) is not None:
             return record
         return await self._member.take_one(timeout_s=timeout_s, holder=holder)
 

@@ -294,6 +294,22 @@ async def test_the_record_of_a_task_that_has_not_finished_it_is_not_committed(kr
     assert committed(kraft_client, topic) == [1]
 
 
+async def test_a_poll_that_runs_after_its_task_has_failed_does_not_finish_that_tasks_record(
+    kraft_client, kraft_cluster, topic
+):
+    kraft_client.send_many(topic, list("abc"))
+    polls = []
+
+    async def work(records):
+        await anext(records)
+        polls.append(asyncio.create_task(records.poll(60)))
+        raise ZeroDivisionError
+
+    async with AsyncClient(kraft_cluster.http_servers) as kraft, kraft.consume(topic, group=topic) as records:
+        await asyncio.wait([asyncio.create_task(work(records))])
+        assert (await polls[0]).text == "a"
+
+
 async def test_the_next_task_gets_the_batch_of_a_task_that_has_failed(kraft_client, kraft_cluster, topic, caplog):
     kraft_client.send_many(topic, list("abc"))
 
