@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from api.http.protocol.errors import ApiError
 from api.http.protocol.sending import LARGE_BYTES
-from api.http.reads.batch_records import COLUMNS_WEIGHT_MAX, VALUE_BYTES_A_WEIGHT, Allowance, BatchParser, RecordRuns
+from api.http.reads.batch_records import VALUE_BYTES_A_WEIGHT, Allowance, BatchParser, RecordRuns
 from api.http.reads.column_pass import ColumnPass
 from api.http.reads.record_columns import RecordColumns
 from runtime.background.client_tasks import pause
@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 IS_COMPILED: Final = not isfunction(ColumnPass.steps)
 COLUMNS_BYTES_MAX: Final = 4 << 20
 """The most bytes of records in an answer in columns. All of them are encoded in one step."""
+OBJECT_BYTES: Final = 128
+"""About how much memory a record or a header takes in columns, beside its own bytes."""
 QUEUED_FROM_BYTES: Final = 8 << 20
 """While responses hold more memory than this, only a few are built at a time, and further requests wait."""
 
@@ -48,9 +50,9 @@ class AnswerRecords:
     ) -> None:
         self.records_left = max_records
         self._in_flight = in_flight
-        self._allowance = Allowance(max_bytes)
-        if sends_columns and IS_COMPILED:
-            self._allowance = Allowance(min(max_bytes, COLUMNS_BYTES_MAX), COLUMNS_WEIGHT_MAX)
+        self._is_for_columns = sends_columns and IS_COMPILED
+        max_bytes = min(max_bytes, COLUMNS_BYTES_MAX) if self._is_for_columns else max_bytes
+        self._allowance = Allowance(max_bytes, is_for_columns=self._is_for_columns)
         self._whole_weight = self._allowance.left
         self._decoder = decoder
 
@@ -131,7 +133,9 @@ class AnswerRecords:
     async def _pause(self, batch_bytes: int) -> None:
         """Let other requests run, if the node can hold the records so far and a decompressed batch of this size."""
         in_flight = self._in_flight
-        held_bytes = batch_bytes + (self._whole_weight - self._allowance.left) * VALUE_BYTES_A_WEIGHT
+        weight = self._whole_weight - self._allowance.left
+        held_bytes = batch_bytes
+        held_bytes += self.size_bytes + weight * OBJECT_BYTES if self._is_for_columns else weight * VALUE_BYTES_A_WEIGHT
         # Pauses may fill only half of the space for answers, so that no other read is refused because of them.
         if 2 * (in_flight.answer_bytes + held_bytes) <= in_flight.answer_bytes_max:
             in_flight.change_answers(held_bytes)

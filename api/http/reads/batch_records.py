@@ -30,8 +30,8 @@ from wire.records import RUN_HEADERS_MAX, WHOLE_BYTES_MAX, TooManyHeadersError, 
 TimestampType: TypeAlias = Literal["CREATE_TIME", "LOG_APPEND_TIME"]
 ANSWER_WEIGHT_MAX: Final = 10_000
 """The most work that one answer may cost, in the units of `Allowance.left`. It takes a few hundredths of a second."""
-COLUMNS_WEIGHT_MAX: Final = 40_000
-"""The same limit for an answer in columns on a compiled node, where a record costs less than a quarter."""
+COLUMNS_WEIGHT_MAX: Final = 60_000
+"""The same limit for an answer in columns on a compiled node, where a record costs about a sixth."""
 STEP_WEIGHT: Final = 1000
 """The work after which other requests get a turn: about 1,000 records, or 512 KiB of values."""
 VALUE_BYTES_A_WEIGHT: Final = 512
@@ -62,10 +62,12 @@ class Allowance:
     because a fetch returns at least one whole batch, however large the batch is.
     """
 
-    __slots__ = ("bytes_left", "left", "max_bytes", "step_end")
+    __slots__ = ("bytes_left", "left", "max_bytes", "plain_batch_weight", "step_end")
 
-    def __init__(self, max_bytes: int = MAX_INT32, weight_max: int | None = None) -> None:
-        self.left = ANSWER_WEIGHT_MAX if weight_max is None else weight_max
+    def __init__(self, max_bytes: int = MAX_INT32, *, is_for_columns: bool = False) -> None:
+        self.left = COLUMNS_WEIGHT_MAX if is_for_columns else ANSWER_WEIGHT_MAX
+        self.plain_batch_weight = 0 if is_for_columns else BATCH_WEIGHT
+        """What `ColumnPass` counts for a batch that it reads in place. The fetch's size limits their number."""
         self.bytes_left = self.max_bytes = max_bytes
         self.step_end = self.left - STEP_WEIGHT
         """The value of `left` at which the current step is over."""

@@ -3,8 +3,8 @@
 That is fast only as machine code. In Python it is slower than `BatchParser`, so only a compiled node uses this module.
 
 Invariant: the pass takes the same records as `records_in`, ends the answer at the same offset, and leaves the same
-allowance. It reports no errors of its own. It gives up at the first damaged record, and the caller then starts again
-with `records_in`, which decides what the client gets.
+allowance, except that small batches count less in an answer in columns. It reports no errors of its own. It gives up at
+the first damaged record, and the caller then starts again with `records_in`, which decides what the client gets.
 """
 
 from __future__ import annotations
@@ -175,8 +175,8 @@ class ColumnPass:
                 break
             # In this pass a batch costs little beside its records, so it does not shorten the step. Each pause costs
             # time, since the records so far leave the processor's cache while other requests run.
-            allowance.left -= BATCH_WEIGHT
-            allowance.step_end -= BATCH_WEIGHT
+            allowance.left -= allowance.plain_batch_weight
+            allowance.step_end -= allowance.plain_batch_weight
             if allowance.left <= allowance.step_end:
                 break
         return None

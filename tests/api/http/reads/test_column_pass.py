@@ -214,6 +214,23 @@ async def test_other_requests_run_while_a_large_answer_is_built(
 
 
 @pytest.mark.sampled(1)
+@pytest.mark.parametrize(("batches_count", "count", "value_bytes"), [(1, 60, 100_000), (12_000, 1, 400), (9, 8000, 0)])
+async def test_an_answer_in_columns_has_short_steps_and_a_limited_size(monkeypatch, batches_count, count, value_bytes):
+    monkeypatch.setattr(answer_records, "IS_COMPILED", True)
+    fields, total = [(None, bytes(value_bytes), (), 0)] * count, batches_count * count
+    data = b"".join(build_batch(fields, base_offset=number * count) for number in range(batches_count))
+    taken = AnswerRecords(HttpBytesInFlight(NO_LIMIT), max_records=NO_LIMIT, max_bytes=NO_LIMIT, sends_columns=True)
+    building, steps_count = asyncio.ensure_future(taken.take_columns(fetched(data, 0, total), "t")), 0
+    while not building.done():
+        await asyncio.sleep(0)
+        steps_count += 1
+    columns, next_offset = building.result()
+    assert len(columns) == next_offset < total
+    assert len(columns) * value_bytes <= 4 << 20
+    assert steps_count >= max(len(columns) / 10_000, len(columns) * value_bytes / 700_000) > 4
+
+
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("is_compiled", [False, True])
 async def test_answers_that_pause_count_with_their_decompressed_batches(monkeypatch, is_compiled):
     monkeypatch.setattr(answer_records, "IS_COMPILED", is_compiled)
