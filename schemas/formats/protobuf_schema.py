@@ -173,9 +173,19 @@ class ProtobufSchema(ParsedSchema):
             raise MismatchError(shorten(" ".join(str(error).split()), 400)) from None
 
     def decode(self, payload: bytes, *, is_v2: bool) -> bytes:
+        return self._as_json(self._read(payload), is_v2=is_v2)
+
+    def decode_together(self, payloads: list[bytes], *, is_v2: bool) -> list[bytes] | None:
+        """Look the message type up only once, if all payloads have the file's first type, as is usual."""
+        if not all(payload.startswith(FIRST_MESSAGE) for payload in payloads):
+            return None
+        parse = self._new_message([0]).FromString
+        return [self._as_json(parse(payload[len(FIRST_MESSAGE) :]), is_v2=is_v2) for payload in payloads]
+
+    def _as_json(self, message: Any, *, is_v2: bool) -> bytes:
         return compact_json(
             json_format.MessageToDict(
-                self._read(payload),
+                message,
                 always_print_fields_with_no_presence=True,
                 preserving_proto_field_name=not is_v2,
                 descriptor_pool=self._pool,

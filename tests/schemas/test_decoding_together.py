@@ -9,7 +9,7 @@ import pytest
 from broker.schemas.jobs import Convert
 from broker.schemas.worker import work_on
 from schemas.model import Definition, SchemaFile
-from tests.schemas.examples import parse, record, text_of
+from tests.schemas.examples import parse, proto, record, text_of
 
 INNER = {"type": "record", "name": "Inner", "fields": [{"name": "u", "type": ["null", "int", "string"]}]}
 AVRO = record(
@@ -28,6 +28,7 @@ CASES = {
     "record": ("AVRO", AVRO, [DOCUMENT, DOCUMENT | {"double": "NaN", "inner": {"u": None}}]),
     "union": ("AVRO", ["null", "int", "boolean"], [None, 5, True]),
     "bytes": ("AVRO", "bytes", ["AAE="]),
+    "protobuf": ("PROTOBUF", proto("message A { string a_b = 1; double d = 2; } message B {}"), [{"aB": "é", "d": 1}]),
     "json": ("JSON", {}, [DOCUMENT, [1e5, "\\u"], 10**30]),
 }
 
