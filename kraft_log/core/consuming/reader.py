@@ -1,4 +1,4 @@
-"""Implements `read`: reads a topic's committed records page by page, without a group. Also parses records in JSON.
+"""Implements `read`: reads a topic's committed records page by page, without a group.
 
 Invariant: the records of a partition come in their order, and no record is skipped without an error. `ReadPositions`
 follows them, so a reader raises if the topic is recreated, or another cluster has another topic of that name (S17).
@@ -21,9 +21,6 @@ from collections.abc import Mapping
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Protocol, TypeAlias, TypeVar
 
-import msgspec
-from msgspec import Raw, Struct
-
 from kraft_log._clock import monotonic
 from kraft_log.core.consuming.bookmark import LOSS_MARK, Bookmark
 from kraft_log.core.consuming.columns import COLUMNS, PartitionColumns, partition_in, partitions_in
@@ -35,7 +32,6 @@ from kraft_log.core.protocol.error_codes import OFFSET_OUT_OF_RANGE, RETRIABLE, 
 from kraft_log.core.protocol.retries import PAUSE_S
 from kraft_log.core.requests.session import CALLS, TOPIC_AGE_S
 from kraft_log.errors import Refused, Unavailable
-from kraft_log.records import Header, Record  # noqa: TC001 - msgspec reads the annotations
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -46,6 +42,7 @@ if TYPE_CHECKING:
     from kraft_log.core.protocol.calls import Answer, Call
     from kraft_log.core.requests.requester import EarlyAttempt
     from kraft_log.core.requests.session import Session
+    from kraft_log.records import Record
 
 Start: TypeAlias = "str | int | dt.datetime | Mapping[int, int]"
 OtherPartitions: TypeAlias = Literal["earliest", "latest", "skip"]
@@ -65,37 +62,6 @@ class Pages(Protocol[Item]):
 
     async def next_page(self) -> list[Item] | None:
         """Return the next items, which may be none, or None at the end of the list."""
-
-
-class Data(Struct, gc=False):
-    """A key or value in a JSON answer. `type` says how `data` represents it, such as STRING or BINARY."""
-
-    type: str
-    data: Raw
-
-
-class JsonRecord(Struct, gc=False):
-    """A record as a node sends it in a JSON answer."""
-
-    partition_id: int
-    offset: int
-    timestamp: int
-    headers: tuple[Header, ...]
-    key: Data | None
-    value: Data | None
-
-
-_decode_text: Final = msgspec.json.Decoder(str).decode
-_decode_base64: Final = msgspec.json.Decoder(bytes).decode
-
-
-def content_of(data: Data | None) -> bytes | None:
-    """Return a key or value as bytes: the stored bytes, or the JSON text if the node has decoded it with a schema."""
-    if data is None:
-        return None
-    if data.type == "STRING":
-        return _decode_text(data.data).encode()
-    return _decode_base64(data.data) if data.type == "BINARY" else bytes(data.data)
 
 
 class _PageRequest(NamedTuple):
