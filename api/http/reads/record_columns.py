@@ -5,7 +5,7 @@ from them (`record_shapes.py`).
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain, islice, repeat
+from itertools import accumulate, chain, repeat
 from typing import Self, TypeVar
 
 from msgspec import Struct, structs
@@ -84,8 +84,9 @@ class RecordColumns(Struct, gc=False, forbid_unknown_fields=True, omit_defaults=
         """Return the headers of each record. The caller must not change these lists."""
         if not self.header_counts:
             return repeat([], len(self))
-        headers = map(new_header, self.header_names, self.header_values)
-        return map(list, map(islice, repeat(headers), self.header_counts))
+        headers = list(map(new_header, self.header_names, self.header_values))
+        ends = list(accumulate(self.header_counts))
+        return map(headers.__getitem__, map(slice, [0, *ends], ends))
 
     def records(self) -> list[Record]:
         headers = map(tuple, self.headers(lambda name, value: (name, value)))
