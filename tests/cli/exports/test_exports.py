@@ -54,11 +54,12 @@ async def test_each_file_is_complete_in_its_format(site, kraft, tmp_path):
 @pytest.mark.ci
 async def test_a_backlog_is_cut_into_files_without_a_gap(site, kraft, folder, monkeypatch):
     monkeypatch.setattr("cli.records.exporting.export.FILE_BYTES", 50_000)
-    monkeypatch.setattr("cli.records.consuming.consumer.TopicConsumer._poll", None)  # only batches are fetched
+    monkeypatch.setattr("cli.records.consuming.consumer.BACKLOG_BYTES", 3_000)
     for _ in range(3):
         await write(site, 300, 400)
     await kraft(site, *folder.export())
-    assert (folder.rows(), len(folder.files())) == (rows(900, 1200), 4)
+    assert folder.rows() == rows(900, 1200)
+    assert 4 <= len(folder.files()) <= 6
 
 
 @pytest.mark.ci

@@ -31,7 +31,8 @@ class Balancer:
                 call.number(call.target)
             if len(self.waits_s) >= self.frozen_count:
                 document = {"incarnation": "i", "partitions": []}
-                return Answer(200, {}, b"\x90" if "/records" in call.target else msgspec.json.encode(document))
+                no_records = msgspec.msgpack.encode({"partition_data_list": []})
+                return Answer(200, {}, no_records if "/records" in call.target else msgspec.json.encode(document))
             self.waits_s.append(attempts.answer_s(self.now_s))
             self.now_s, self.freeze_s = self.now_s + self.waits_s[-1] + self.freeze_s, 0.0
             silence = NoAnswerError("balancer", "timed out", is_sent=True)
