@@ -45,7 +45,7 @@ ANSWERED_UP_TO_A_LIMIT = """
 """
 SHORT_ANSWERS = """
     /users:restore /share-groups/{group}/offsets:restore /quorum/voters/{broker_id}
-    / /v3/clusters /readyz /caughtupz /quorum /metadata-version /console/{path:.+}
+    / /v3/clusters /readyz /caughtupz /quorum /metadata-version /console/{path:.+} /console/manual/{path:.+}
     /topics/{topic} /topics/{topic}/rates
     /topics/{topic}/configs /topics/{topic}/configs/{config} /topics/{topic}/partitions/{partition}
     /topics/{topic}/partitions/{partition}/replicas /topics/{topic}/partitions/{partition}/reassignment

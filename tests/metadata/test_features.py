@@ -28,6 +28,7 @@ RELEASED = {
         MISSING_OFFSETS
         LISTED_READERS
         UNCOUNTED_RETRIES
+        RENEWING_ACQUIRES
     """,
 }
 DECLARED = {name: version for name, version in vars(features).items() if name.isupper()}
