@@ -15,8 +15,9 @@ def fetch_types(client: HttpClient, topic: str, schema: SchemaKey) -> SchemaType
 
 def fetch_verdict(client: HttpClient, topic: str, part: str, schema_id: int) -> Verdict:
     """Return what a "key" or "value" of `topic` is if its eight bytes begin like this id. Raise RequestFailure."""
-    verdicts = client.api.get_record_schema(topic, schema_id).get("eight_bytes", {})
-    return verdicts.get(part, "doubtful")  # a node of 0.15.0 gives none
+    return client.api.get_record_schema(topic, schema_id, eight_bytes="key" if part == "key" else "value")[
+        "eight_bytes"
+    ]
 
 
 def schema_type_of(types: SchemaTypes) -> str:

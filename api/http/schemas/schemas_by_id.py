@@ -1,7 +1,7 @@
 """`/schemas` and `T/schemas/{schema_id}`: the routes that get a schema by its id or GUID, and that list all schemas."""
 
 import re
-from typing import Final
+from typing import Final, Literal
 from uuid import UUID
 
 from aiohttp import web
@@ -13,7 +13,7 @@ from api.http.protocol.answers import Answer
 from api.http.protocol.errors import BAD_GATEWAY, NOT_FOUND, SERIALIZATION, ApiError, bad_request
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.long_lists import ListReply, array_reply
-from api.http.protocol.query import SHOWN_MAX, parse_integer
+from api.http.protocol.query import SHOWN_MAX, Query, parse_integer
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import TOPIC
 from api.http.schemas.bodies import (
@@ -61,9 +61,13 @@ class RecordSchema(Answer):
     schema: str
     references: list[str]
     """The texts of all schemas that this schema refers to, directly or indirectly."""
-    eight_bytes: dict[str, Verdict] | UnsetType = UNSET
-    """What a `key` and a `value` of this topic are if they have eight bytes and begin like this id: data of the
-    `schema`, a `number`, or `doubtful`. A doubtful value is decoded, and a doubtful key is not."""
+    eight_bytes: Verdict | UnsetType = UNSET
+    """Data of the `schema`, a `number`, or `doubtful`. A doubtful value is decoded, and a doubtful key is not."""
+
+
+class RecordSchemaQuery(Query):
+    eight_bytes: Literal["key", "value"] | None = None
+    """Also say what a key or a value of this topic is if it has eight bytes and begins like this id."""
 
 
 class IdQuery(SchemaQuery):
@@ -212,23 +216,18 @@ async def list_types() -> list[str]:
         502: "the registry of `schema.registry.url` cannot be reached, or refuses the node",
     },
 )
-async def get_record_schema(request: web.Request, topic: Topic) -> RecordSchema:
+async def get_record_schema(request: web.Request, topic: Topic, query: RecordSchemaQuery) -> RecordSchema:
     """Get the schema that a record names, and all schemas that it refers to."""
     known = await _find_for_topic(request, topic, _schema_id_in(request.match_info["schema_id"]))
     source = known.schema.source
     references = [file.text for file in known.definition.files[:-1]]
     schema_id = known.schema.schema_id
-    eight_bytes = {
-        part: (await verdicts_for(registry_of(request), {schema_id: known}, topic.name, is_key=is_key))[schema_id]
-        for part, is_key in (("key", True), ("value", False))
-    }
-    return RecordSchema(
-        schema_id=schema_id,
-        schema_type=source.schema_type,
-        schema=source.text,
-        references=references,
-        eight_bytes=eight_bytes,
-    )
+    found = RecordSchema(schema_id=schema_id, schema_type=source.schema_type, schema=source.text, references=references)
+    if query.eight_bytes:  # only on request, because the registry may have to be asked
+        is_key = query.eight_bytes == "key"
+        verdicts = await verdicts_for(registry_of(request), {schema_id: known}, topic.name, is_key=is_key)
+        found.eight_bytes = verdicts[schema_id]
+    return found
 
 
 @route(

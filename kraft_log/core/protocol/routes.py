@@ -1010,10 +1010,13 @@ class Routes:
         )
 
     @route
-    def get_record_schema(self, topic: str, schema_id: int) -> Call[api_types.RecordSchema]:
+    def get_record_schema(
+        self, topic: str, schema_id: int, *, eight_bytes: Literal["key", "value"] | None = None
+    ) -> Call[api_types.RecordSchema]:
         """Get the schema that a record names, and all schemas that it refers to."""
         return build(
             f"GET /v3/clusters/-/topics/{segment(topic)}/schemas/{segment(schema_id)}",
+            {"eight_bytes": eight_bytes},
             shapes=("schema_id schema_type schema",),
         )
 
