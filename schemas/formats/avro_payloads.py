@@ -7,7 +7,7 @@ index as its name. So neither fastavro nor its caller has to guess the branch of
 The reader limits the number of values that take no bytes, such as nulls, because ten bytes can announce 2^60 of them.
 """
 
-import os
+import hashlib
 from functools import cached_property
 from io import BytesIO
 from typing import Any, Final
@@ -116,9 +116,10 @@ class AvroPayloads:
     def read_together(self, payloads: list[bytes]) -> list[Any] | None:
         """Decode the payloads in one call of fastavro. Return None, or raise any exception, if one does not fit.
 
-        They are read as an array. Each is followed by a random mark, which shows that its value has ended with it.
+        They are read as an array. Each is followed by a mark, which shows that its value has ended with it. The mark is
+        a hash of all payloads, so none of them can contain it.
         """
-        mark = os.urandom(MARK_BYTES)
+        mark = hashlib.sha256(b"".join(payloads)).digest()[:MARK_BYTES]
         fastavro.schemaless_writer(count := BytesIO(), "long", len(payloads))
         source = BytesIO(count.getvalue() + mark.join(payloads) + mark + b"\0")
         _EmptyValues.left = EMPTY_VALUES_MAX
