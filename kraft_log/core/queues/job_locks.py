@@ -306,7 +306,8 @@ class JobLocks:
                 settled.append(held)
             elif failure.error_code == RETRIABLE:
                 held.is_troubled = True
-            else:
+            # An acquire's accept may have overtaken the renewal and ended the lock, so the accept's outcome decides.
+            elif held.receipt not in renewed or held.verdict is not ACCEPT:
                 self._lose(held, failure.message)
         self._forget(settled)
         if any(failure.error_code == RETRIABLE for failure in failures.values()):

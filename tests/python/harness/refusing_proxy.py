@@ -7,6 +7,7 @@ import socket
 import time
 
 from tests.python.harness.both_clients import LossyProxy
+from tests.python.harness.watching_proxy import messages, route_of
 
 MESSAGE = "this node is overloaded, and the request has changed nothing: retry after the time in Retry-After"
 BODY = json.dumps({"error_code": 42901, "message": MESSAGE, "cause": "overloaded"}).encode()
@@ -31,9 +32,8 @@ class RefusingProxy(LossyProxy):
         with contextlib.suppress(OSError), client.makefile("rb") as incoming:
             for connection in (client, node):
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while head := b"".join(iter(lambda: incoming.readline() or b"\r\n", b"\r\n")):
-                length = re.search(rb"(?im)^content-length: (\d+)", head)
-                body, route = incoming.read(int(length[1]) if length else 0), re.match(r"\S+ [^ ?]+", head.decode())[0]
+            for head, body in messages(incoming):
+                route = route_of(head)
                 self.requests.append(route)
                 if (refused_s := self._refused_s.pop(route, None)) is not None:
                     self.pauses_s.append((route, time.monotonic() - refused_s))
