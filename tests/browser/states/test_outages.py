@@ -79,13 +79,14 @@ def register(cluster, subject, schema):
     dialogs.registry(cluster, "POST", f"/subjects/{subject}/versions", {"schema": json.dumps(schema)})
 
 
-async def check_page(tab, url, content):
+async def check_page(tab, url, content, loading):
     async def check_nothing_is_claimed():
         assert [found[0] for found in EMPTY_OR_HEALTHY.finditer(await tab.locator("body").inner_text())] == [], url
 
     main = tab.locator("main")
     outage = await Outage(hangs=True).begin(tab)
-    await tab.goto(url)
+    async with loading:  # on a busy machine, Firefox can't load all tabs at once within the time limit
+        await tab.goto(url)
     await expect(main, url).to_contain_text("Waiting for the cluster")
     for search in await main.get_by_role("searchbox").all():
         if await search.is_visible():
@@ -110,8 +111,11 @@ async def test_each_page_waits_fails_and_resumes_without_an_empty_or_healthy_sta
     dialogs.schedule(cluster, name)
     dialogs.delayed_job(cluster, f"{name}-jobs")
     register(cluster, f"{name}-value", "string")
+    loading = asyncio.Lock()
     checks = [
-        check_page(await open_tab(), f"{address(cluster)}/{page.replace('NAME', name)}", content.replace("NAME", name))
+        check_page(
+            await open_tab(), f"{address(cluster)}/{page.replace('NAME', name)}", content.replace("NAME", name), loading
+        )
         for page, content in PAGES[part].items()
     ]
     assert [failure for failure in await asyncio.gather(*checks, return_exceptions=True) if failure] == []
