@@ -4,8 +4,10 @@
 (settings, certificates and logs), with backups and with schemas, and to read the source of a mirror.
 
 Several commands share these folders:
+- `changes/` asks before a change, and sends the changes that several commands make.
 - `client/` finds a cluster and sends requests to it.
 - `local/` runs nodes on this machine.
+- `node_settings/` compares the settings in the files of a cluster's nodes.
 - `records/` reads, prints and writes records.
 - `security/` has certificates and credentials.
 - `terminal/` has the shared options, output and failures.

@@ -10,26 +10,20 @@ from typing import Final
 
 import click
 
-from cli.client.cluster_partitions import (
-    check_brokers,
-    endpoint_text,
-    list_brokers,
-    list_partitions,
-    parse_broker_ids,
-    without_links,
-)
-from cli.client.hidden_replicas import count_hidden_replicas
-from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.partial_results import check_complete, unanswered_in
-from cli.client.questions import (
+from cli.changes.questions import (
     confirm_changes,
 )
-from cli.client.voters import mark_drained, release_votes, voter_ids
+from cli.changes.voters import mark_drained, release_votes, voter_ids
+from cli.client.cluster_partitions import endpoint_text, list_brokers, list_partitions, without_links
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.partitions.arguments import check_brokers, parse_broker_ids
+from cli.partitions.hidden_replicas import count_hidden_replicas
 from cli.partitions.partition_move import parse_throttle, plan, run_moves
 from cli.partitions.reassignment_watch import MoveRow
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
+from cli.terminal.partial_results import check_complete, unanswered_in
 from cli.terminal.rendering import Column, Columns, count, nodes_text, print_document, print_rows
 from kraft_log.api_types import BrokerData
 from kraft_log.core.requests.session import CALLS

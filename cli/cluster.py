@@ -5,13 +5,13 @@ from typing import Final, TypedDict
 import click
 
 from broker.health.conditions import Condition
-from cli.client.cluster_partitions import list_brokers
-from cli.client.http_client import HttpClient
-from cli.client.questions import (
+from cli.changes.questions import (
     confirm_changes,
     confirm_loss,
     read_consequences,
 )
+from cli.client.cluster_partitions import list_brokers
+from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -107,7 +107,7 @@ def _keeping_advice(client: HttpClient) -> list[str]:
 
 def _changed_defaults(client: HttpClient, found: "Versions") -> list[str]:
     """Return a sentence for each default that changes on some node when the most cautious file begins to win."""
-    from cli.client.file_defaults import upgrade_changes  # noqa: PLC0415 - slow to import
+    from cli.node_settings.file_defaults import upgrade_changes  # noqa: PLC0415 - slow to import
 
     try:
         begins_now = found["version"] < features.CAUTIOUS_DEFAULTS <= found["latest_version"]

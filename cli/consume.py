@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import HttpClient
+from cli.completion import complete_groups, complete_topics
 from cli.records.consuming.consumer import ISOLATIONS, READ_COMMITTED
 from cli.records.consuming.printed_range import print_range
 from cli.records.consuming.reading import Reading

@@ -87,7 +87,7 @@ def _cluster_to_stop(invocation: Invocation, directory: Path, options: Sequence[
         return require_cluster(directory)
     if (cluster := read_cluster(directory)) is not None:
         return cluster
-    from cli.client.running_cluster import advice_to_stop  # noqa: PLC0415 - slow to import
+    from cli.down_advice import advice_to_stop  # noqa: PLC0415 - slow to import
 
     if advice := advice_to_stop(invocation, options):
         problem = f"no cluster in {display_path(directory)}, so nothing was stopped"

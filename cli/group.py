@@ -6,17 +6,17 @@ from typing import Final
 
 import click
 
+from cli.changes.configs import change_or_show
 from cli.client.cluster_partitions import OfPartition, name_of, without_links
-from cli.client.completion import complete_groups
 from cli.client.concurrent_requests import ask_each
-from cli.client.configs import change_or_show
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
-from cli.client.partial_results import check_complete
+from cli.completion import complete_groups
 from cli.terminal.advice import SETTING
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
+from cli.terminal.partial_results import check_complete
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, Document, age, count, print_rows
 from cli.terminal.setting_units import parse_setting

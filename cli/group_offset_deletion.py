@@ -2,8 +2,8 @@
 
 import click
 
+from cli.changes.questions import confirm_changes
 from cli.client.http_client import HttpClient
-from cli.client.questions import confirm_changes
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable

@@ -7,15 +7,15 @@ from typing import Final
 
 import click
 
-from cli.client.absolute_changes import plan_reset, planned_reset, reset_as_planned
-from cli.client.cluster_partitions import name_of, without_links
-from cli.client.completion import complete_groups, complete_topics
-from cli.client.concurrent_requests import ask_each
-from cli.client.http_client import HttpClient
-from cli.client.questions import (
+from cli.changes.absolute_changes import plan_reset, planned_reset, reset_as_planned
+from cli.changes.questions import (
     confirm_changes,
     read_consequences,
 )
+from cli.client.cluster_partitions import name_of, without_links
+from cli.client.concurrent_requests import ask_each
+from cli.client.http_client import HttpClient
+from cli.completion import complete_groups, complete_topics
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.offsets import Point, as_unix_time_ms, parse_span

@@ -13,9 +13,9 @@ import click
 
 from broker.configuration.config import ConfigError, load_config
 from cli.client.bootstrap import local_servers
-from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient
 from cli.client.login import chosen_access
+from cli.completion import complete_topics
 from cli.diagnosis.replica_comparison import COLUMNS as COMPARISON_COLUMNS
 from cli.diagnosis.replica_comparison import compare_replicas, describe_problems, replicated_partitions
 from cli.local.data_directory import display_path, read_cluster

@@ -7,12 +7,10 @@ from typing import Final, NamedTuple
 
 import click
 
-from cli.client.cluster_partitions import parse_broker_ids, without_links
-from cli.client.http_client import HttpClient
-from cli.client.questions import (
+from cli.changes.questions import (
     confirm_changes,
 )
-from cli.client.voters import (
+from cli.changes.voters import (
     POLL_S,
     VOTERS_TIMEOUT_S,
     keeping_voters,
@@ -20,6 +18,9 @@ from cli.client.voters import (
     wait_for_voters,
     warn_if_even,
 )
+from cli.client.cluster_partitions import without_links
+from cli.client.http_client import HttpClient
+from cli.partitions.arguments import parse_broker_ids
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup

@@ -10,13 +10,13 @@ from urllib.parse import parse_qs, urlsplit
 import click
 
 from cli.access.acl_words import principal_of
-from cli.client.cluster_partitions import without_links
-from cli.client.completion import complete_topics
-from cli.client.http_client import HttpClient
-from cli.client.questions import (
+from cli.access.schedule_owners import warn_of_stranded_schedules
+from cli.changes.questions import (
     confirm_changes,
 )
-from cli.client.schedule_owners import warn_of_stranded_schedules
+from cli.client.cluster_partitions import without_links
+from cli.client.http_client import HttpClient
+from cli.completion import complete_topics
 from cli.records.producing.scheduling import ask_once, entry_of, parse_header, time_options, timing_of, with_distance
 from cli.terminal.durations import Duration
 from cli.terminal.failure import ExitCode, Failure

@@ -8,12 +8,13 @@ from urllib.parse import parse_qs, urlsplit
 
 import click
 
-from cli.client.cluster_partitions import name_of, parse_partition, without_links
-from cli.client.completion import complete_partitions, complete_transactions
-from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.questions import (
+from cli.changes.questions import (
     confirm_loss,
 )
+from cli.client.cluster_partitions import name_of, without_links
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.completion import complete_partitions, complete_transactions
+from cli.partitions.arguments import parse_partition
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup

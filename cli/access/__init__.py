@@ -1,1 +1,1 @@
-"""Who may do what: the commands `kraft user`, `kraft acl` and `kraft quota`, and ACLs in words."""
+"""Who may do what: `kraft user`, `kraft acl` and `kraft quota`, ACLs in words, and the owners of schedules."""

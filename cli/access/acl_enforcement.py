@@ -6,14 +6,14 @@ from typing import Final, Literal
 import click
 
 from cli.access.acl_words import Resource, wanted_text
-from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.partial_results import check_complete, unanswered_in
-from cli.client.questions import (
+from cli.access.schedule_owners import warn_of_stranded_schedules
+from cli.changes.questions import (
     confirm_changes,
 )
-from cli.client.schedule_owners import warn_of_stranded_schedules
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
+from cli.terminal.partial_results import check_complete, unanswered_in
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, print_document, table_lines
 from kraft_log.api_types import AccessControlData, Refusal
@@ -83,7 +83,7 @@ def enforce(*, control: Control | None, force: bool) -> None:
 
 def _compare_nodes(client: HttpClient, state: AccessControlData) -> tuple[list[str], list[str]]:
     """Return how the nodes differ, and what was not checked. After a switch, the user may have lost its permissions."""
-    from cli.client.access_settings import check_access  # noqa: PLC0415 - slow to import
+    from cli.node_settings.access_settings import check_access  # noqa: PLC0415 - slow to import
 
     try:
         return check_access(client, client.api.using(retry=False).get_health(limit=0), state)

@@ -6,11 +6,11 @@ from typing import Final, cast
 import click
 
 from broker.configuration.units import parse_bytes_per_s
-from cli.client.cluster_partitions import without_links
-from cli.client.http_client import HttpClient
-from cli.client.questions import (
+from cli.changes.questions import (
     confirm_changes,
 )
+from cli.client.cluster_partitions import without_links
+from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup

@@ -14,16 +14,16 @@ from typing import Final
 
 import click
 
-from cli.client.bootstrap import keep_password
-from cli.client.completion import complete_users
-from cli.client.deletion import delete_each
-from cli.client.http_client import HttpClient
-from cli.client.login import read_password_file
-from cli.client.questions import (
+from cli.access.schedule_owners import warn_of_orphaned_schedules
+from cli.changes.deletion import delete_each
+from cli.changes.questions import (
     confirm_changes,
     confirm_loss,
 )
-from cli.client.schedule_owners import warn_of_orphaned_schedules
+from cli.client.bootstrap import keep_password
+from cli.client.http_client import HttpClient
+from cli.client.login import read_password_file
+from cli.completion import complete_users
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup

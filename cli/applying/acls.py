@@ -25,9 +25,9 @@ from cli.access.copied_rules import acl_document
 from cli.applying.places import Place
 from cli.applying.plan import Drift, Planning, Right, Step
 from cli.applying.wanted import WantedAcl, WantedUser
-from cli.client.access_settings import read_access_files
 from cli.client.http_client import HttpClient
 from cli.client.smaller_requests import ask_in_parts
+from cli.node_settings.access_settings import read_access_files
 from cli.terminal.rendering import count
 from kraft_log.api_types import AclData
 from kraft_log.core.requests.session import CALLS

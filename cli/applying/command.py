@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from cli.access.acl import notice_control
+from cli.access.schedule_owners import warn_of_stranded_schedules
 from cli.applying.acls import AclPlanner
 from cli.applying.files import read_files
 from cli.applying.groups import plan_groups
@@ -16,12 +17,11 @@ from cli.applying.quotas import plan_quotas
 from cli.applying.subjects import SubjectPlanner
 from cli.applying.topics import TopicPlanner
 from cli.applying.wanted import Wanted
+from cli.changes.questions import confirm_unchanged, name_cluster
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.partial_results import CONTROLLER, check_complete, unanswered_in
-from cli.client.questions import confirm_unchanged, name_cluster
-from cli.client.schedule_owners import warn_of_stranded_schedules
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
+from cli.terminal.partial_results import CONTROLLER, check_complete, unanswered_in
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count, print_document
 from metadata.access.acls import Operation, ResourceType

@@ -23,9 +23,9 @@ from cli.backups.cluster_state import read_cluster_state
 from cli.client.cluster_partitions import PAGE, list_topics
 from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.partial_results import check_complete, unanswered_in
 from cli.schemas.registry_copies import RegistryReader, export_registry
 from cli.terminal.failure import ExitCode
+from cli.terminal.partial_results import check_complete, unanswered_in
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count, json_text
 from metadata.access.acls import ANY_NAME, Acl, PatternType, Permission, ResourceType

@@ -29,7 +29,7 @@ from cli.applying.wanted import (
     WantedTopic,
     WantedUser,
 )
-from cli.client.configs import split_setting
+from cli.changes.configs import split_setting
 from cli.schemas.schema_files import TYPES_BY_ENDING, read_text
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.setting_units import parse_setting

@@ -6,8 +6,8 @@ from functools import partial
 from cli.applying.plan import Drift, Planning, Right, Step
 from cli.applying.settings import compare, own_settings
 from cli.applying.wanted import WantedGroup
+from cli.changes.configs import alter_configs, alteration
 from cli.client.concurrent_requests import ask_each
-from cli.client.configs import alter_configs, alteration
 from metadata.access.acls import Operation, ResourceType
 
 

@@ -6,9 +6,9 @@ from functools import cached_property
 from typing import NamedTuple
 
 from cli.applying.places import Problems
+from cli.changes.questions import Changes, gist, read_consequences
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.login import Login
-from cli.client.questions import Changes, gist, read_consequences
 from cli.terminal.failure import ExitCode
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count

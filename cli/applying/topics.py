@@ -12,9 +12,9 @@ from typing import Final, NamedTuple
 from cli.applying.plan import Drift, Planning, Right, Step
 from cli.applying.settings import Change, compare, own_settings
 from cli.applying.wanted import Placed, WantedTopic
+from cli.changes.configs import alter_configs, alteration
 from cli.client.cluster_partitions import is_internal, list_brokers
 from cli.client.concurrent_requests import ask_each
-from cli.client.configs import alter_configs, alteration
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import count

@@ -11,9 +11,9 @@ from archive.schedule_files import read_schedules, schedules_count_of
 from archive.schedule_pages import decode_export, halves_of
 from archive.schedules import SchedulePage
 from archive.store import DamagedFileError, MissingFileError, Store
+from cli.access.schedule_owners import warn_of_stranded_schedules
 from cli.backups.workers import ATTEMPT_S, in_threads
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.schedule_owners import warn_of_stranded_schedules
 from cli.client.smaller_requests import is_too_large_for_proxy
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import current

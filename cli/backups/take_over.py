@@ -28,11 +28,11 @@ from cli.backups.schedule_copies import note_revived_schedules, restore_schedule
 from cli.backups.schema_restore import schemas_to_restore
 from cli.backups.store_checkpoint import write_checkpoint
 from cli.backups.topic_restore import TopicChoices, TopicRestore, confirm_compaction, end_of
+from cli.changes.configs import opening_changes
+from cli.changes.questions import confirm_loss
 from cli.client.cluster_partitions import list_topics
 from cli.client.concurrent_requests import ask_each
-from cli.client.configs import opening_changes
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.questions import confirm_loss
 from cli.schemas.registry_copies import import_copy
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current

@@ -19,11 +19,11 @@ from cli.backups.checkpoint_texts import lines_text, names_text, size_of, time_t
 from cli.backups.partition_restore import PartitionRestore
 from cli.backups.partition_routes import PartitionRoutes
 from cli.backups.workers import CopyProgress, in_threads, run_jobs, run_requests
+from cli.changes.configs import opening_changes
+from cli.changes.questions import ask_or_warn, name_cluster
 from cli.client.cluster_partitions import in_service, list_brokers, list_topics
 from cli.client.concurrent_requests import ask_each
-from cli.client.configs import opening_changes
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.questions import ask_or_warn, name_cluster
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from kraft_log.api_types import NewTopic

@@ -1,1 +1,1 @@
-"""Find a cluster and send requests to it."""
+"""Finds a cluster, logs in and sends requests to it. What a command does with the responses lies elsewhere."""

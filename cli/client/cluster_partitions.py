@@ -1,19 +1,11 @@
-"""Requests about partitions and brokers, parsers for options that name them, and texts that describe their state.
-
-These functions raise Failure for a topic, partition or broker that does not exist, before a command changes anything.
-"""
+"""Requests that list partitions, topics and brokers, and the facts that their rows give."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypedDict, TypeVar, cast
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Final, Literal, TypedDict, TypeVar, cast
 
-import click
-
-from cli.client.concurrent_requests import ask_each
-from cli.client.partial_results import CONTROLLER, unanswered_in
-from cli.terminal.failure import ExitCode, Failure
-from cli.terminal.rendering import count, nodes_text
+from cli.terminal.partial_results import CONTROLLER, unanswered_in
 
 if TYPE_CHECKING:
     from cli.client.http_client import HttpClient
@@ -22,7 +14,6 @@ if TYPE_CHECKING:
         EndpointData,
         PartitionData,
         PartitionDataList,
-        PartitionFailure,
         ReassignmentData,
         TopicData,
     )
@@ -36,67 +27,6 @@ MARKED_TOPICS: Final = ("__schemas", "__schedules")
 
 They are repeated from metadata/topic_names.py, which is slow to import.
 """
-internal_option = click.option("--internal", is_flag=True, help="Include internal topics.")
-
-
-class Trouble(NamedTuple):
-    """A kind of problem that a partition can have.
-
-    `state` is the filter that lists such partitions, `counted_in` is the field of the health resource that counts them,
-    and `words` describe the problem to the operator.
-    """
-
-    state: State
-    counted_in: Literal[
-        "leaderless_partitions_count",
-        "under_min_isr_partitions_count",
-        "under_replicated_partitions_count",
-        "reassigning_partitions_count",
-    ]
-    words: str
-
-
-TROUBLES: Final = (
-    Trouble("unavailable", "leaderless_partitions_count", "without a leader"),
-    Trouble("under-min-isr", "under_min_isr_partitions_count", "below min ISR"),
-    Trouble("under-replicated", "under_replicated_partitions_count", "under-replicated"),
-    Trouble("reassigning", "reassigning_partitions_count", "moving"),
-)
-"""All kinds of problems of partitions, the worst first."""
-
-
-class Selection(NamedTuple):
-    """The partitions that the operator has selected in one topic. `partitions` is None for the whole topic."""
-
-    topic: str
-    partitions: tuple[int, ...] | None
-
-
-def parse_selection(text: str) -> Selection:
-    """Parse `TOPIC` or `TOPIC:0,2`."""
-    topic, colon, numbers = text.partition(":")
-    if not topic or (colon and not _are_numbers(numbers)):
-        raise click.UsageError(f"{text}: expected TOPIC or TOPIC:PARTITION[,PARTITION...], such as orders:0,2.")
-    return Selection(topic, tuple(map(int, numbers.split(","))) if colon else None)
-
-
-def parse_partition(text: str) -> tuple[str, int]:
-    """Parse `TOPIC-0` or `TOPIC:0`."""
-    topic, separator, number = text.rpartition(":" if ":" in text else "-")
-    if not topic or not separator or not _are_numbers(number) or "," in number:
-        raise click.UsageError(f"{text}: expected TOPIC-PARTITION, such as orders-0.")
-    return topic, int(number)
-
-
-def parse_broker_ids(text: str, option: str) -> tuple[int, ...]:
-    """Parse `2,3,4`; refuses duplicates."""
-    if not _are_numbers(text) or len(set(text.split(","))) != len(text.split(",")):
-        raise click.UsageError(f"{option} {text}: expected broker ids, each once, such as 2,3,4.")
-    return tuple(map(int, text.split(",")))
-
-
-def _are_numbers(text: str) -> bool:
-    return all(item.isascii() and item.isdecimal() and len(item) < 11 for item in text.split(","))
 
 
 def list_brokers(client: HttpClient, *, with_lag: bool = False) -> list[BrokerData]:
@@ -127,24 +57,6 @@ def lacks_of(listed: PartitionDataList, rows: Iterable[PartitionData], *, needs_
     """
     needed = {name_of(row) for row in rows if needs_offsets}
     return [name for name in unanswered_in(listed) if name == CONTROLLER or name in needed]
-
-
-def partitions_of(client: HttpClient, selections: Sequence[Selection]) -> list[PartitionData]:
-    """Return the state of the selected partitions. Raise Failure if one of them does not exist."""
-    found: list[PartitionData] = []
-    topics = dict.fromkeys(selection.topic for selection in selections)
-    listings = ask_each(client, lambda topic: list_partitions(client, topic=topic), topics)
-    for topic, listed in zip(topics, listings, strict=True):
-        rows = {row["partition_id"]: row for row in listed}
-        choices = [selection.partitions for selection in selections if selection.topic == topic]
-        numbers: set[int] = set()
-        for choice in choices:
-            numbers.update(rows if choice is None else choice)
-        for number in sorted(numbers):
-            if number not in rows:
-                raise Failure(f"topic {topic} has no partition {number}: it has 0 to {max(rows)}", ExitCode.NOT_FOUND)
-            found.append(rows[number])
-    return found
 
 
 def reassignments(client: HttpClient) -> dict[tuple[str, int], ReassignmentData]:
@@ -196,53 +108,8 @@ def target_of(row: PartitionData) -> list[int]:
     return [replica for replica in row["replica_ids"] if replica not in row["removing_replica_ids"]]
 
 
-def check_brokers(brokers: Sequence[BrokerData], ids: Collection[int], *, must_serve: bool) -> None:
-    """Raise Failure if one of `ids` is not a registered broker. With `must_serve`, each must also be in service."""
-    known = {broker["broker_id"]: broker for broker in brokers}
-    for broker_id in ids:
-        if (broker := known.get(broker_id)) is None:
-            there = ", ".join(map(str, known))
-            raise Failure(f"there is no broker {broker_id}: the brokers are {there}", ExitCode.NOT_FOUND)
-        if must_serve and not in_service(broker):
-            what = "offline" if broker["is_fenced"] else "stopping"
-            raise Failure(f"node {broker_id} is {what}: it can't take replicas now", ExitCode.CONFLICT)
-
-
 def in_service(broker: BrokerData) -> bool:
     return not broker["is_fenced"] and not broker["is_draining"]
-
-
-def state_of(row: PartitionData) -> str:
-    """Describe the partition's problems and its reassignment in a few words, the worst first, or return `ok`."""
-    words = []
-    replicas = target_of(row)
-    in_sync = row["in_sync_replica_ids"]
-    if row["leader_id"] is None:
-        words.append("no leader")
-    if row["is_under_min_isr"]:
-        words.append(f"below min ISR ({len(in_sync)} of {row['min_in_sync_replicas']})")
-    elif row["is_under_replicated"]:
-        words.append(f"under-replicated ({len(set(in_sync) & set(replicas))} of {len(replicas)})")
-    if moving := moving_of(row):
-        words.append(f"moving {moving}")
-    return ", ".join(words) or "ok"
-
-
-def moving_of(row: PartitionData) -> str:
-    """Return the replicas that a reassignment adds and removes, such as `+4 -1`, or "" without a reassignment."""
-    coming = [f"+{replica}" for replica in row["adding_replica_ids"]]
-    return " ".join([*coming, *(f"-{replica}" for replica in row["removing_replica_ids"])])
-
-
-def behind_of(row: PartitionData) -> str:
-    """List the replicas that are out of sync, each with its lag if any is known: `node 1, node 2 by 120 records`."""
-    followers = {follower["broker_id"]: follower["lag"] for follower in row["followers"] or ()}
-    lacking = [replica for replica in row["replica_ids"] if replica not in row["in_sync_replica_ids"]]
-    words = []
-    for replica in lacking:
-        lag = followers.get(replica)
-        words.append(f"node {replica} by {count(lag, 'record')}" if lag else f"node {replica}")
-    return ", ".join(words)
 
 
 def without_links(resource: Resource) -> Resource:
@@ -256,16 +123,3 @@ def without_links(resource: Resource) -> Resource:
         if key not in ("kind", "metadata") and not (isinstance(value, dict) and set(value) == {"related"})
     }
     return cast("Resource", kept)
-
-
-def failures_text(failures: Sequence[PartitionFailure], what: str) -> str:
-    """Return a message that counts the partitions for which a request failed, and names the first five."""
-    lines = [f"{name_of(failure)}: {failure['message']}" for failure in failures[:5]]
-    if len(failures) > len(lines):
-        lines.append(f"and {len(failures) - len(lines):,} more")
-    return "\nkraft: ".join([f"{count(len(failures), 'partition')} {what}", *lines])
-
-
-def brokers_text(broker_ids: Sequence[int]) -> str:
-    """Name the brokers in words, such as `broker 2` or `brokers 1 and 3`."""
-    return nodes_text(broker_ids, verb=False).replace("node", "broker", 1)

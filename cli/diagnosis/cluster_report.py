@@ -9,10 +9,8 @@ from broker.configuration.config_values import is_loopback
 from broker.configuration.descriptors import OTHERS
 from broker.configuration.from_kafka.prohibitions import is_protection
 from broker.health.conditions import Condition
-from cli.client.access_settings import AccessReport, check_access
 from cli.client.bootstrap import Server
 from cli.client.cluster_partitions import list_brokers
-from cli.client.file_defaults import static_values
 from cli.client.http_client import HttpClient, NotANode, RequestFailure, trusting_context
 from cli.client.node_servers import learn
 from cli.cluster import read_version, state_text
@@ -21,6 +19,8 @@ from cli.diagnosis.disks import space_finding
 from cli.diagnosis.finding import Finding
 from cli.diagnosis.network import HTTP, KAFKA, PEER, Address
 from cli.diagnosis.node_file import limit_finding
+from cli.node_settings.access_settings import AccessReport, check_access
+from cli.node_settings.file_defaults import static_values
 from cli.terminal.failure import Failure
 from kraft_log.api_types import BrokerData, HealthData
 from metadata import features

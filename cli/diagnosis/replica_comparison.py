@@ -3,8 +3,9 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from cli.client.cluster_partitions import brokers_text, list_partitions, name_of
+from cli.client.cluster_partitions import list_partitions, name_of
 from cli.client.http_client import HttpClient
+from cli.partitions.state_texts import brokers_text
 from cli.terminal.rendering import Column, Columns, count
 from kraft_log.api_types import ComparedReplica, LaterReplicaStart, PartitionData, ReplicaComparisonData
 

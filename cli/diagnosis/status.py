@@ -19,7 +19,6 @@ from click.core import ParameterSource
 from broker.health.conditions import Condition, Finding
 from cli.client.bootstrap import default_cluster_of, local_servers, names_servers, nodes_at
 from cli.client.cluster_partitions import (
-    TROUBLES,
     State,
     endpoint_text,
     in_service,
@@ -40,6 +39,7 @@ from cli.diagnosis.verdict import NOT_KNOWN, verdict_of
 from cli.local import node_process, readiness
 from cli.local.data_directory import LocalCluster, LocalNode, kafka_address, read_cluster, require_cluster
 from cli.local.secure_settings import present_access
+from cli.partitions.state_texts import TROUBLES
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
 from cli.terminal.rendering import nodes_text, print_document

@@ -10,11 +10,12 @@ from pathlib import Path
 from typing import Final
 
 from broker.health.conditions import CONDITIONS
-from cli.client.cluster_partitions import TROUBLES, behind_of, name_of, state_of
+from cli.client.cluster_partitions import name_of
 from cli.cluster import state_text
 from cli.diagnosis.status_document import NodeStatus, Status
 from cli.diagnosis.verdict import OFFLINE, VERDICT_COLORS, size_text, verdict_of
 from cli.local.data_directory import display_path
+from cli.partitions.state_texts import TROUBLES, behind_of, state_of
 from cli.terminal.invocation import wants_colour
 from cli.terminal.plain_text import styled
 from cli.terminal.rendering import Column, Columns, Document, count, fitting_columns, table_lines, terminal_columns

@@ -8,11 +8,11 @@ from typing import Final, Literal
 
 import click
 
-from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.partial_results import check_complete
+from cli.completion import complete_groups, complete_topics
 from cli.jobs.retry import content_text, letter_name
 from cli.terminal.invocation import Invocation, command, current
+from cli.terminal.partial_results import check_complete
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, age, print_rows
 from kraft_log.api_types import FetchedData, JobData, JobList, JobStateData

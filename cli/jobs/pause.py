@@ -2,9 +2,9 @@
 
 import click
 
-from cli.client.completion import complete_groups
-from cli.client.configs import alter_configs
+from cli.changes.configs import alter_configs
 from cli.client.http_client import HttpClient
+from cli.completion import complete_groups
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.plain_text import printable

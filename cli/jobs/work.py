@@ -11,9 +11,9 @@ import click
 from msgspec import structs
 
 from cli.client.cluster_partitions import list_brokers
-from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
+from cli.completion import complete_groups, complete_topics
 from cli.jobs.command_handler import CommandHandler
 from cli.jobs.first_process import fork_if_first_process
 from cli.jobs.function_host import HostOptions

@@ -11,10 +11,10 @@ from click.core import ParameterSource
 
 from cli.access.acl import notice_control
 from cli.access.acl_words import OPERATIONS, principal_of, stored_principals
-from cli.client.http_client import HttpClient
-from cli.client.questions import (
+from cli.changes.questions import (
     confirm_changes,
 )
+from cli.client.http_client import HttpClient
 from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of, shim
 from cli.terminal.invocation import Invocation
 from kraft_log.core.requests.session import CALLS

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Final, Literal, cast
 
 import click
 
-from cli.client.concurrent_requests import ask_each
-from cli.client.configs import alter_configs, alteration, list_configs
-from cli.client.http_client import HttpClient
-from cli.client.questions import (
+from cli.changes.configs import alter_configs, alteration, list_configs
+from cli.changes.questions import (
     confirm_changes,
 )
+from cli.client.concurrent_requests import ask_each
+from cli.client.http_client import HttpClient
 from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of, force_option, shim
 from cli.kafka_tools.scram_option import MECHANISMS, parse_scram
 from cli.terminal.invocation import current

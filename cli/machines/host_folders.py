@@ -24,12 +24,11 @@ from broker.configuration.meta_properties import (
     format_directory,
     new_cluster_id,
 )
+from cli.changes.voters import keep_voters, voter_ids
 from cli.client.bootstrap import Server
 from cli.client.client_properties import read_client_properties
-from cli.client.file_defaults import with_defaults_in_force
 from cli.client.http_client import HttpClient
 from cli.client.login import ServerAccess, chosen_access
-from cli.client.voters import keep_voters, voter_ids
 from cli.local.data_directory import ADMIN, LocalCluster, LocalNode, SecureAccess, display_path, require_empty
 from cli.local.formation import (
     as_written,
@@ -47,6 +46,7 @@ from cli.local.secure_formation import certify_node, create_authority, plan_admi
 from cli.local.secure_settings import secure_settings
 from cli.machines.host import Host
 from cli.machines.service_files import DATA, UNIT, installer_text, unit_text
+from cli.node_settings.file_defaults import with_defaults_in_force
 from cli.security.authority import hosts_in
 from cli.security.client_settings import Connection, java
 from cli.security.machine_addresses import LOOPBACK_HOSTS

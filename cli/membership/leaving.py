@@ -7,11 +7,11 @@ removal can be repeated.
 from collections.abc import Sequence
 
 from cli.broker import ask_before_removal, drain_brokers, unregister
+from cli.changes.voters import release_votes, voter_ids
 from cli.client.bootstrap import local_servers
 from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import DEFAULT_TIMEOUT_S, HttpClient
 from cli.client.login import chosen_access
-from cli.client.voters import release_votes, voter_ids
 from cli.local import node_process
 from cli.local.data_directory import LocalCluster, LocalNode, delete_node, exclusive, require_cluster, write_cluster
 from cli.local.formation import with_contacts

@@ -14,9 +14,8 @@ from typing import Any, Final
 import click
 
 from cli.backups.arguments import topic_pattern
-from cli.client.completion import complete_topics
 from cli.client.http_client import DEFAULT_TIMEOUT_S, HttpClient
-from cli.client.other_registry import registry_client
+from cli.completion import complete_topics
 from cli.mirroring import promotion
 from cli.mirroring.mirror_run import MirrorChoices, MirrorRun
 from cli.mirroring.progress import MirrorProgress, summary_text
@@ -24,6 +23,7 @@ from cli.mirroring.source import Source
 from cli.mirroring.source_connection import Address
 from cli.mirroring.source_login import read_registry_access, read_source_login
 from cli.mirroring.target import THREADS_MAX, Target, TargetReplacedError
+from cli.schemas.other_registry import registry_client
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import KraftCommand, command, current
 from cli.terminal.rendering import count, print_document, print_rows

@@ -17,9 +17,9 @@ from typing import Final, NamedTuple
 from broker.errors import ExpectedOffsetError
 from cli.backups.checkpoint_texts import lines_text, names_text
 from cli.backups.group_requests import group_text
+from cli.changes.configs import opening_changes
 from cli.client.cluster_partitions import list_partitions
 from cli.client.concurrent_requests import ask_each
-from cli.client.configs import opening_changes
 from cli.client.http_client import HttpClient
 from cli.mirroring.feed import new_backoff
 from cli.mirroring.mirror_run import MirrorRun

@@ -6,10 +6,9 @@ from typing import Final
 
 import click
 
-from cli.client.cluster_partitions import internal_option
 from cli.monitor.cluster_view import ClusterView
 from cli.monitor.top_text import ORDERS, Space, lines
-from cli.terminal.invocation import Invocation, command, current
+from cli.terminal.invocation import Invocation, command, current, internal_option
 from cli.terminal.rendering import json_text, print_json
 from cli.terminal.screen import Screen, can_redraw
 from cli.terminal.watching import USUAL_S, interval

@@ -5,23 +5,14 @@ from typing import Final, cast
 
 import click
 
-from cli.client.cluster_partitions import (
-    PAGE,
-    State,
-    behind_of,
-    internal_among,
-    internal_option,
-    key_of,
-    lacks_of,
-    state_of,
-    without_links,
-)
-from cli.client.completion import complete_topics
+from cli.client.cluster_partitions import PAGE, State, internal_among, key_of, lacks_of, without_links
 from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient
-from cli.client.partial_results import check_complete
-from cli.terminal.invocation import command, current
+from cli.completion import complete_topics
+from cli.partitions.state_texts import behind_of, state_of
+from cli.terminal.invocation import command, current, internal_option
 from cli.terminal.lazy_group import LazyGroup
+from cli.terminal.partial_results import check_complete
 from cli.terminal.rendering import Column, Columns, print_rows, size
 from kraft_log.api_types import PartitionData, PartitionDataList
 

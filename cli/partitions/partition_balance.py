@@ -11,12 +11,13 @@ from typing import Final, TypeVar
 
 import click
 
-from cli.client.cluster_partitions import brokers_text, in_service, key_of, list_brokers, list_partitions, name_of
-from cli.client.hidden_replicas import count_hidden_replicas
+from cli.client.cluster_partitions import in_service, key_of, list_brokers, list_partitions, name_of
 from cli.client.http_client import HttpClient
 from cli.partitions.balance_plan import TOLERANCE, BalancePlan, BrokerSpace, PartitionLoad, plan_balance
 from cli.partitions.disk_space import fits, read_spaces
+from cli.partitions.hidden_replicas import count_hidden_replicas
 from cli.partitions.partition_move import check_moves, run_moves, throttle_option
+from cli.partitions.state_texts import brokers_text
 from cli.terminal.durations import Duration
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current

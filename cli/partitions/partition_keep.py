@@ -4,10 +4,10 @@ from typing import Final, Literal
 
 import click
 
-from cli.client.http_client import HttpClient
-from cli.client.questions import (
+from cli.changes.questions import (
     confirm_changes,
 )
+from cli.client.http_client import HttpClient
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import print_document
 from kraft_log.core.requests.session import CALLS

@@ -8,25 +8,16 @@ from typing import Final
 
 import click
 
-from cli.client.cluster_partitions import (
-    Selection,
-    brokers_text,
-    failures_text,
-    key_of,
-    list_partitions,
-    list_topics,
-    name_of,
-    parse_partition,
-    parse_selection,
-    partitions_of,
-)
-from cli.client.completion import complete_partitions
-from cli.client.hidden_replicas import note_hidden_replicas
-from cli.client.http_client import HttpClient
-from cli.client.questions import (
+from cli.changes.questions import (
     confirm_loss,
 )
+from cli.client.cluster_partitions import key_of, list_partitions, list_topics, name_of
+from cli.client.http_client import HttpClient
+from cli.completion import complete_partitions
+from cli.partitions.arguments import Selection, parse_partition, parse_selection, partitions_of
+from cli.partitions.hidden_replicas import note_hidden_replicas
 from cli.partitions.partition_move import start_moves
+from cli.partitions.state_texts import brokers_text, failures_text
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_rows

@@ -12,31 +12,26 @@ from typing import Any, Final
 import click
 
 from broker.configuration.units import parse_bytes_per_s
+from cli.changes.questions import (
+    confirm_changes,
+)
 from cli.client.bootstrap import default_cluster_of
 from cli.client.cluster_partitions import (
-    Selection,
-    brokers_text,
-    check_brokers,
-    failures_text,
     in_service,
     key_of,
     list_brokers,
     list_partitions,
     name_of,
-    parse_broker_ids,
-    parse_selection,
-    partitions_of,
     reassignments,
     target_of,
 )
-from cli.client.completion import complete_topics
-from cli.client.hidden_replicas import note_hidden_replicas
 from cli.client.http_client import HttpClient
-from cli.client.questions import (
-    confirm_changes,
-)
+from cli.completion import complete_topics
+from cli.partitions.arguments import Selection, check_brokers, parse_broker_ids, parse_selection, partitions_of
 from cli.partitions.disk_space import crowded_brokers
+from cli.partitions.hidden_replicas import note_hidden_replicas
 from cli.partitions.reassignment_watch import MoveRow, ReassignmentWatch
+from cli.partitions.state_texts import brokers_text, failures_text
 from cli.records.inputs.line_source import stdin_descriptor
 from cli.records.inputs.record_documents import unique_fields
 from cli.terminal.failure import ExitCode, Failure

@@ -6,20 +6,16 @@ from typing import Final
 
 import click
 
-from cli.client.cluster_partitions import (
-    brokers_text,
-    key_of,
-    list_partitions,
-    parse_broker_ids,
-    parse_partition,
-)
-from cli.client.completion import complete_partitions
-from cli.client.concurrent_requests import ask_each
-from cli.client.hidden_replicas import note_hidden_replicas
-from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.questions import (
+from cli.changes.questions import (
     confirm_loss,
 )
+from cli.client.cluster_partitions import key_of, list_partitions
+from cli.client.concurrent_requests import ask_each
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.completion import complete_partitions
+from cli.partitions.arguments import parse_broker_ids, parse_partition
+from cli.partitions.hidden_replicas import note_hidden_replicas
+from cli.partitions.state_texts import brokers_text
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_document, print_rows

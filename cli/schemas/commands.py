@@ -10,14 +10,14 @@ from typing import Any, Final, cast
 
 import click
 
-from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.login import Login, ServerAccess
-from cli.client.other_registry import registry_client
-from cli.client.questions import (
+from cli.changes.questions import (
     confirm_changes,
     confirm_loss,
     confirm_unchanged,
 )
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.login import Login, ServerAccess
+from cli.schemas.other_registry import registry_client
 from cli.schemas.registrations import Drafts, level_change, refuse, register_schema, set_level
 from cli.schemas.registry_copies import RegistryReader, import_copy
 from cli.schemas.registry_import import importable_copy, left_out_lines, setting_lines

@@ -268,6 +268,7 @@ def _store_folder(context: click.Context, parameter: click.Parameter, value: str
     return value
 
 
+internal_option = click.option("--internal", is_flag=True, help="Include internal topics.")
 data_directory_option = click.option(
     "--data-dir",
     "data_directory",

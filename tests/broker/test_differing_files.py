@@ -14,8 +14,8 @@ from broker.disks.log_directories import LogDirectories
 from broker.health import uncompacted_logs
 from broker.replication.replica import ACKS_ALL
 from cli.client.bootstrap import Server
-from cli.client.file_defaults import with_defaults_in_force
 from cli.client.http_client import HttpClient
+from cli.node_settings.file_defaults import with_defaults_in_force
 from logstore.segments.gaps import LogGap
 from metadata.deciding import controller
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange
@@ -153,7 +153,7 @@ async def test_a_cleaner_that_is_turned_on_compacts_before_the_size_limit_applie
     ],
 )
 def test_a_copied_default_with_a_unit_is_compared_by_its_value(monkeypatch, copied, in_force, expected):
-    monkeypatch.setattr("cli.client.file_defaults.stated_files", lambda _: {1: in_force})
+    monkeypatch.setattr("cli.node_settings.file_defaults.stated_files", lambda _: {1: in_force})
     assert with_defaults_in_force(Mock(), [copied]) == [expected]
 
 

@@ -11,7 +11,7 @@ from broker.access.authorizer import Authorizer
 from broker.access.other_files import OtherFiles
 from broker.configuration.stated_access import digest, stated_access
 from broker.health.differing_access import access_notices
-from cli.client.access_settings import copied_access
+from cli.node_settings.access_settings import copied_access
 from metadata.access.access_state import AccessControl, AccessState
 from metadata.access.acl_set import AclSet
 from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType

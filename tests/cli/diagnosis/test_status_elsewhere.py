@@ -6,11 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from cli.client.cluster_partitions import TROUBLES
 from cli.diagnosis.status import _troubled_partitions
 from cli.local.data_directory import write_cluster
 from cli.local.formation import plan
 from cli.main import run
+from cli.partitions.state_texts import TROUBLES
 from tests.cli.harness.closed_port import closed_port
 from tests.cli.harness.fake_cluster import FakeCluster
 

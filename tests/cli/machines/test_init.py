@@ -67,7 +67,7 @@ def test_run_again_it_adds_a_host_and_changes_no_other(kraft, away):
 def test_a_further_host_gets_the_retention_in_force_and_not_that_of_the_old_folder(kraft, away, monkeypatch):
     assert kraft("init", "--nodes", "kafka1", "--set", "log.retention.hours=1").code == 0
     monkeypatch.setattr("cli.machines.host_folders.ask_voters", lambda *_, **__: [1])
-    monkeypatch.setattr("cli.client.file_defaults.stated_files", lambda _: {1: {"retention.ms": "-1"}})
+    monkeypatch.setattr("cli.node_settings.file_defaults.stated_files", lambda _: {1: {"retention.ms": "-1"}})
     assert kraft("init", "--nodes", "kafka2").code == 0
     assert settings(away / "kraft-hosts/kafka2").topic_defaults == {"retention.ms": "-1"}
 

@@ -14,11 +14,11 @@ import webbrowser
 import pytest
 
 from cli.client.http_client import HttpClient
-from cli.client.partial_results import check_complete
 from cli.group import describe
 from cli.local.data_directory import SecureAccess, write_cluster
 from cli.local.formation import plan
 from cli.main import run
+from cli.terminal.partial_results import check_complete
 from cli.terminal.watching import watch
 from tests.cli.harness.fake_metrics import EVIL, serve
 from tests.cli.harness.real_cluster import KRAFT

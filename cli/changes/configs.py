@@ -6,11 +6,11 @@ from typing import Final, Literal
 
 import click
 
-from cli.client.cluster_partitions import without_links
-from cli.client.http_client import HttpClient
-from cli.client.questions import (
+from cli.changes.questions import (
     confirm_changes,
 )
+from cli.client.cluster_partitions import without_links
+from cli.client.http_client import HttpClient
 from cli.terminal.compression_notice import COMPRESSION_NOTICE, sets_codec
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import current

@@ -7,9 +7,9 @@ from itertools import product
 import click
 import pytest
 
-from cli.client import questions
+from cli.changes import questions
+from cli.changes.questions import confirm_changes, confirm_loss, read_consequences
 from cli.client.http_client import HttpClient
-from cli.client.questions import confirm_changes, confirm_loss, read_consequences
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation
 from kraft_log.core.requests.session import CALLS

@@ -14,8 +14,8 @@ from broker.configuration.stated_access import USER_CLAIM, node_wide_access
 from broker.health.conditions import Condition
 from broker.health.differing_access import MAKE_EQUAL, NOT_ENFORCED, access_differences
 from cli.client.cluster_partitions import list_brokers
-from cli.client.file_defaults import node_statements, static_values
 from cli.client.http_client import HttpClient
+from cli.node_settings.file_defaults import node_statements, static_values
 from cli.terminal.failure import Failure
 from cli.terminal.rendering import nodes_text
 from kraft_log.api_types import AccessControlData, HealthData
