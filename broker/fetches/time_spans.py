@@ -44,7 +44,7 @@ class TimeSpan(NamedTuple):
 
 
 class FindTimeSpan(BrokerCall[TimeSpan], frozen=True):
-    """Asks a leader that supports metadata version 15 for the first span from `offset` on."""
+    """Asks a leader for the first span from `offset` on."""
 
     topic_id: UUID
     partition: int

@@ -5,30 +5,22 @@ These findings are notices, because a rolling restart that changes a default wai
 
 from collections import defaultdict
 from collections.abc import Iterator
-from typing import Final
 
 from broker.health.conditions import Condition, Finding
 from broker.health.trouble_reasons import name_nodes
-from metadata import features
 from metadata.broker_settings import CLUSTER_WIDE
-from metadata.file_defaults import FILE_DEFAULTS, OFFSETS_RETENTION, assignment, most_cautious, value_in
+from metadata.file_defaults import FILE_DEFAULTS, assignment, most_cautious, value_in
 from metadata.image import Image
-
-_OLD_OFFSETS_MINUTES: Final = "10080"
-"""The default of 0.14.0, which its nodes state although their files do not have it."""
 
 
 def differing_file_notices(image: Image) -> Iterator[Finding]:
     """Yield a notice for each default that differs and has no dynamic value, and one for the unknown files."""
     files = sorted(image.file_defaults.items())
-    is_upgrading = image.cluster_metadata_version < features.LASTING_OFFSETS
     for name, default in FILE_DEFAULTS.items():
         nodes: defaultdict[str, list[int]] = defaultdict(list)
         for node_id, file in files:
             nodes[value_in(file, name)].append(node_id)
         if len(nodes) < 2 or default.key in image.broker_configs.get(CLUSTER_WIDE, {}):
-            continue
-        if name == OFFSETS_RETENTION and is_upgrading and nodes.keys() == {default.built_in, _OLD_OFFSETS_MINUTES}:
             continue
         values = "; ".join(f"{value or 'empty'} on {name_nodes(ids)}" for value, ids in nodes.items())
         result = "each node uses its own value"

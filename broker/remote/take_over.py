@@ -229,19 +229,15 @@ class TakeOver:
             if is_longer or (key == CLEANUP_POLICY and kept != own):
                 missed[key] = choices.configs.get(key, kept)
         if "retention.ms" in missed:
-            missed |= self._waiting_flag(copy, choices)
+            missed |= _waiting_flag(copy, choices)
         return tuple(ConfigChange(name=key, value=value) for key, value in missed.items())
-
-    def _waiting_flag(self, copy: TopicCopy, choices: TopicChoices) -> dict[str, str]:
-        version = self._context.image.cluster_metadata_version
-        return waiting_flag({**copy.configs, **choices.configs}, copy.retention["retention.ms"], version)
 
     async def _create(self, copy: TopicCopy, choices: TopicChoices, *, validate_only: bool) -> None:
         defaults = self._context.reconciler.topic_defaults
         retention = {key: value for key, value in copy.retention.items() if value != in_force(key, {}, defaults)}
         configs = {**retention, **copy.configs, **choices.configs, STORAGE_ENABLE: "true"}
         if "retention.ms" in retention:
-            configs |= self._waiting_flag(copy, choices)
+            configs |= _waiting_flag(copy, choices)
         if MIRROR_SOURCE in copy.configs:
             configs |= copy.configs  # the operator's choices must not compact or expire a damaged copy
         request = CreateTopicRequest(
@@ -289,3 +285,7 @@ class TakeOver:
         )
         await publish(context, ownership, own, is_new_store=True)
         return number
+
+
+def _waiting_flag(copy: TopicCopy, choices: TopicChoices) -> dict[str, str]:
+    return waiting_flag({**copy.configs, **choices.configs}, copy.retention["retention.ms"])

@@ -29,7 +29,6 @@ from broker.reconciler import Reconciler
 from broker.repair.whole_copies import WholeCopies, report_loss
 from broker.replication.replica import Replica
 from broker.steps import Pace
-from metadata import features
 from metadata.deciding.lost_replicas import can_drop_copy
 from metadata.delta import Delta
 from metadata.image import Image, Partition
@@ -134,7 +133,7 @@ class FullFollowers:
         """Return the partition's state if this node's image allows the replica to delete its log."""
         node = self._node
         state = node.image.partition(*replica.key)
-        if state is None or node.image.cluster_metadata_version < features.FULL_FOLLOWERS:
+        if state is None:
             return None
         is_intact = replica.log.is_usable and not replica.log.gaps
         if not is_intact or self._reconciler.is_doubted(replica.key):
@@ -229,9 +228,7 @@ class FullFollowers:
         replica, state = max(stuck, key=lambda pair: pair[0].log.size_bytes)
         others = f" and {len(stuck) - 1} more" if len(stuck) > 1 else ""
         reason = "a new copy would not free enough space"
-        if self._node.image.cluster_metadata_version < features.FULL_FOLLOWERS:
-            reason = "a new copy must wait for the end of the upgrade"
-        elif self._droppable_state(replica) is None:
+        if self._droppable_state(replica) is None:
             reason = "too few other replicas are in sync to risk a new copy"
         yield Finding(
             Condition.DISK_FULL,

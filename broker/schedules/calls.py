@@ -55,9 +55,9 @@ class StoreSchedules(BrokerCall[list[Stored]], frozen=True, omit_defaults=True):
     deduplicated_ids: list[str] = field(default_factory=list)
     """The ids that are derived from a deduplication id. Only these may occur twice."""
     kept_ids: list[str] = field(default_factory=list)
-    """The ids whose pending schedules stay, so that the new ones count as duplicates (metadata version 15)."""
+    """The ids whose pending schedules stay, so that the new ones count as duplicates."""
     revision: str | None = None
-    """If set, a schedule is stored only in the place of a pending one with this revision (metadata version 15)."""
+    """If set, a schedule is stored only in the place of a pending one with this revision."""
 
 
 class CancelSchedule(BrokerCall[bool], frozen=True):
@@ -137,7 +137,7 @@ class ListTaskSchedules(ListSchedules, frozen=True):
 
 
 class ListSchedulesWithKey(ListSchedules, frozen=True):
-    """Asks for the same page, in which those schedules keep their key that have this one (metadata version 15)."""
+    """Asks for the same page, in which those schedules keep their key that have this one."""
 
     key: bytes
 

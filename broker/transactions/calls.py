@@ -76,7 +76,7 @@ class AbortTransaction(BrokerCall[Transaction], frozen=True, omit_defaults=True)
 
     transactional_id: str
     start_ms: int | None = None
-    """The start of the transaction that is meant, or None for any. It is None before metadata version 15."""
+    """The start of the transaction that is meant, or None for any."""
 
 
 class MarkedPartition(NamedTuple):

@@ -18,7 +18,6 @@ from cli.terminal.failure import Failure
 from kraft_log.core.protocol.calls import Answer, Call
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.runtime import jitter_s
-from metadata import features
 from wire.record_batch import RecordBatch, iterate_batches
 
 if TYPE_CHECKING:
@@ -204,12 +203,9 @@ class SingleAttempts(PartitionRoutes):
     They do not switch to the leader's server either. The caller uses `leader_id` to choose its next client.
     """
 
-    def __init__(
-        self, client: HttpClient, *, topic_name: str, topic_id: str, partition: int, metadata_version: int
-    ) -> None:
+    def __init__(self, client: HttpClient, *, topic_name: str, topic_id: str, partition: int) -> None:
         super().__init__(client, topic_name=topic_name, topic_id=topic_id, partition=partition, waits_for_leader=False)
         self._waits_for_cluster = False
-        self._metadata_version = metadata_version
         self.leader_id: int | None = None
         """The partition's leader according to the last answer that named it, or None."""
 
@@ -217,13 +213,8 @@ class SingleAttempts(PartitionRoutes):
         api = self._client.api.using(retry=False, patient=False)
         return (await asyncio.to_thread(api.list_partition_offsets, *self._key))["latest_offset"]
 
-    async def trim_mirror(self, start_offset: int, *, end_offset: int) -> None:
-        if self._metadata_version >= features.MIRROR_TRIMS:
-            await self._trim({"before_offset": start_offset, "mirror_topic_id": self._topic_id})
-            return
-        # A node of release 0.14.0 would trim any topic. This empty write fails unless the topic is still the mirror.
-        await self.end_at(end_offset, end_offset)
-        await self.start_at(start_offset)
+    async def trim_mirror(self, start_offset: int) -> None:
+        await self._trim({"before_offset": start_offset, "mirror_topic_id": self._topic_id})
 
     def _follow_leader(self, answer: Answer) -> None:
         if (text := answer.headers.get("x-leader-id", "")).isdecimal():

@@ -110,10 +110,10 @@ def confirm_compaction(client: HttpClient, copies: Sequence[TopicCopy], choices:
         ask_or_warn(name_cluster(client), "Restore with these settings", list(find_losses()))
 
 
-def _configs_of(copy: TopicCopy, choices: TopicChoices, metadata_version: int) -> dict[str, str]:
+def _configs_of(copy: TopicCopy, choices: TopicChoices) -> dict[str, str]:
     """Return the settings with which a topic is created. They include the defaults that it had in its old cluster."""
     own = {**copy.configs, **choices.configs}
-    return {**copy.retention, **waiting_flag(own, copy.retention["retention.ms"], metadata_version), **own}
+    return {**copy.retention, **waiting_flag(own, copy.retention["retention.ms"]), **own}
 
 
 def _becomes_compacted(copy: TopicCopy, choices: TopicChoices) -> bool:
@@ -139,13 +139,12 @@ class TopicRestore:
 
         Such a topic has its records up to the damage, and stays read-only.
         """
-        version = client.api.get_metadata_version()["version"]
         self._topics = [
             _Topic(
                 copy=copy,
                 name=choices.prefix + copy.name,
                 source=self._mirror_source(copy),
-                configs=_configs_of(copy, choices, version),
+                configs=_configs_of(copy, choices),
             )
             for copy in checkpoint.topics
         ]

@@ -1,16 +1,14 @@
-"""What `kraft doctor` finds in a running cluster's rules of access, and what changes when its nodes are upgraded."""
+"""What `kraft doctor` finds in a running cluster's rules of access, and in its nodes' settings of access."""
 
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from broker.configuration.config_values import is_unprotected_url
 from broker.configuration.from_kafka.start_refusals import start_refusals
 from cli.access import acl_words, quota
 from cli.client.http_client import HttpClient
 from cli.diagnosis.finding import Finding
 from cli.terminal.failure import Failure
 from kraft_log.api_types import AclData
-from metadata.access.file_access import ALLOW_EVERYONE, KEYS_URL
 from metadata.access.user_names import RESERVED
 
 NAMED_MAX: Final = 10
@@ -54,26 +52,3 @@ def setting_findings(node_id: int, settings: Mapping[str, str]) -> Iterator[Find
     """Yield the settings of a running node with which it would not start again. Only earlier releases have any."""
     for text in start_refusals(settings, []):
         yield Finding.of_text("settings", f"{text}; {NO_START}", node_id)
-
-
-def upgrade_notices(settings: Mapping[str, str], protocols: Mapping[str, str]) -> Iterator[str]:
-    """Yield whom a node of 0.14.0 lets in that it will keep out after its upgrade.
-
-    `settings` are the node's own, and `protocols` has the security protocol of each of its Kafka listeners.
-    """
-    after = "after the upgrade to 0.15.0"
-    needs_certificates = settings.get("ssl.client.auth") == "required"
-    if all(
-        protocol.startswith("SASL") or (protocol == "SSL" and needs_certificates) for protocol in protocols.values()
-    ):
-        yield f"{after}, HTTP clients on a node's own machine must log in, unless ACLs decide: see http.anonymous"
-    if settings.get(ALLOW_EVERYONE) == "true":
-        yield f"{after}, {ALLOW_EVERYONE} no longer lets HTTP clients in that must log in: see http.anonymous"
-    if settings.get("insecure.listeners") == "true" and set(protocols.values()) != {"PLAINTEXT"}:
-        keys = ", and the keys of tokens need https://" if is_unprotected_url(settings.get(KEYS_URL, "")) else ""
-        waivers = "KAFKA_INSECURE_LISTENERS=true and KAFKA_HTTP_ANONYMOUS=any"
-        yield f"{after}, HTTP clients of a container must log in{keys}, unless you set {waivers}"
-    if settings.get("remote.storage.url", "").startswith(("/", "file:")):
-        yield f"{after}, a node closes the folder of remote.storage.url to all accounts outside its group"
-    if settings.get(KEYS_URL):
-        yield f"{after}, a token no longer logs in under a name in `kraft user list`"

@@ -14,7 +14,7 @@ from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import HttpClient, NotANode, RequestFailure, trusting_context
 from cli.client.node_servers import learn
 from cli.cluster import read_version, state_text
-from cli.diagnosis.access_findings import NO_START, read_rules, setting_findings, upgrade_notices
+from cli.diagnosis.access_findings import NO_START, read_rules, setting_findings
 from cli.diagnosis.disks import space_finding
 from cli.diagnosis.finding import Finding
 from cli.diagnosis.network import HTTP, KAFKA, PEER, Address
@@ -23,7 +23,6 @@ from cli.node_settings.access_settings import AccessReport, check_access
 from cli.node_settings.file_defaults import static_values
 from cli.terminal.failure import Failure
 from kraft_log.api_types import BrokerData, HealthData
-from metadata import features
 from metadata.access.file_access import KEYS_URL
 
 NODE_ANSWER_S: Final = 5.0
@@ -77,8 +76,6 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
     files: list[Mapping[str, str]] = []
     for node_id, server in learn(client, brokers, advertised).items():
         findings += _node_findings(node_id, server, files)
-    if version["version"] < features.GUARDED_ACCESS:
-        notices += dict.fromkeys(notice for file in files for notice in upgrade_notices(file, protocols))
     rule_findings, rule_notices = read_rules(client, has_only_passwords=not any(map(_has_other_logins, files)))
     return ClusterReport(findings + rule_findings, addresses, notices + rule_notices, access_report.unchecked)
 

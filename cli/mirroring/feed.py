@@ -40,8 +40,8 @@ class Routes(PartitionReader, PartitionWriter, Protocol):
         """Return the partition's high watermark."""
         ...
 
-    async def trim_mirror(self, start_offset: int, *, end_offset: int) -> None:
-        """Delete the records below `start_offset`, unless the topic was promoted. The log ends at `end_offset`."""
+    async def trim_mirror(self, start_offset: int) -> None:
+        """Delete the records below `start_offset`, unless the topic was promoted."""
         ...
 
 
@@ -208,7 +208,7 @@ class PartitionFeed:
                 mirror.on_tail(await self._read_tail(mirror))
         if isinstance(write := mirror.next_write(), StartAt):
             async with self.destination.borrow_routes() as routes:
-                await routes.trim_mirror(write.start_offset, end_offset=mirror.end_offset)
+                await routes.trim_mirror(write.start_offset)
 
     async def _resume(self, end_offset: int) -> PartitionMirror:
         """Return a new `PartitionMirror`. Raises ExpectedOffsetError unless the local log ends at `end_offset`."""
@@ -261,7 +261,7 @@ class PartitionFeed:
                 case EndAt():
                     await routes.end_at(mirror.end_offset, write.end_offset)
                 case StartAt():
-                    await routes.trim_mirror(write.start_offset, end_offset=mirror.end_offset)
+                    await routes.trim_mirror(write.start_offset)
         mirror.on_written(write)
         self._totals.changed.set()
         return True

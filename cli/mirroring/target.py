@@ -139,11 +139,7 @@ class TargetPartition:
     async def borrow_routes(self) -> AsyncIterator[SingleAttempts]:
         async with self._target.client_pool(self.leader_id).client() as client:
             routes = SingleAttempts(
-                client,
-                topic_name=self._topic_name,
-                topic_id=self._topic_id,
-                partition=self._partition,
-                metadata_version=self._target.metadata_version,
+                client, topic_name=self._topic_name, topic_id=self._topic_id, partition=self._partition
             )
             yield routes
             if routes.leader_id is not None:

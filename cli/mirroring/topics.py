@@ -197,7 +197,7 @@ class TopicFollower:
                 found[result.resource_name] = (
                     refusal(result.error_code, needs=needs)
                     if result.error_code
-                    else followed_topic_settings(result.configs, self.target.metadata_version)
+                    else followed_topic_settings(result.configs)
                 )
         return found
 

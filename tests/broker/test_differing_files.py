@@ -42,9 +42,8 @@ async def written(node, name: str, *, time_ms: int | None = None, **configs: str
 
 async def test_only_deletions_by_a_files_default_wait_for_the_statements(tmp_path, monkeypatch):
     unstored_defaults = controller.Controller._unstored_defaults
-    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 14)  # the default retention goes by timestamps
     monkeypatch.setattr(controller.Controller, "_unstored_defaults", lambda *_: {})
-    async with RealCluster(tmp_path).running() as node:
+    async with RealCluster(tmp_path).running(1, "log.retention.ms=1") as node:
         await ready(node)
         logs = [await written(node, "plain", time_ms=1), await written(node, "own", time_ms=1, retention_ms="5")]
         node.apply_retention()
@@ -55,8 +54,12 @@ async def test_only_deletions_by_a_files_default_wait_for_the_statements(tmp_pat
             assert logs[0].config.retention_ms == retention_ms
         monkeypatch.setattr(controller.Controller, "_unstored_defaults", unstored_defaults)
         await until(lambda: node.image.file_defaults)
-        node.apply_retention()
-        assert logs[0].log_start_offset == 101
+
+        def has_expired() -> bool:
+            node.apply_retention()
+            return logs[0].log_start_offset == 101
+
+        await until(has_expired)
 
 
 @pytest.mark.sampled(2)

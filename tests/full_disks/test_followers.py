@@ -10,7 +10,6 @@ from structlog.testing import capture_logs
 from broker.repair import full_followers
 from broker.replication.short_disks import ShortDisks
 from logstore.last_space import Rank
-from metadata.deciding import controller
 from tests.api.http.harness.queues import run_command
 from tests.full_disks.harness.small_disks import MIB, small_disks
 from tests.logstore.harness.cleaning_harness import as_map, read_keyed
@@ -81,10 +80,8 @@ async def test_s21_a_full_follower_keeps_the_second_copy_and_health_names_a_step
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("obstacle", ["controller", "leader's damage", "another history", "upgrade"])
+@pytest.mark.parametrize("obstacle", ["controller", "leader's damage", "another history"])
 async def test_s21_a_full_follower_keeps_its_log_without_all_evidence(tmp_path, monkeypatch, obstacle):
-    if obstacle == "upgrade":
-        monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 14)
     async with full_follower(tmp_path, monkeypatch) as (disks, small_id):
         leader = disks.cluster.leader(disks.node.image.topic("t"), 0).node
         with monkeypatch.context() as patch:
@@ -97,10 +94,7 @@ async def test_s21_a_full_follower_keeps_its_log_without_all_evidence(tmp_path, 
             await delete(disks, KEYS)
             await pass_rounds(disks, small_id)
             assert disks.log("t", small_id).generation == 0
-        if obstacle == "upgrade":
-            await until(lambda: "must wait for the end of the upgrade" in disks.health())
-        else:
-            await until(lambda: disks.is_in_sync("t", small_id))
+        await until(lambda: disks.is_in_sync("t", small_id))
 
 
 @pytest.mark.long

@@ -186,7 +186,7 @@ def test_an_upgrade_from_the_last_release_fails_no_request(follow, tmp_path):
         "kraft doctor",
         timeout_s=560,
     )
-    assert re.search(r"^versions .* metadata version 14 of", printed, re.MULTILINE), "the last release had formed it"
+    assert re.search(r"^versions .* metadata version 15 of", printed, re.MULTILINE), "the last release had formed it"
     assert "The cluster has the latest metadata version" in printed
     assert "each written and read once" in printed
 

@@ -136,6 +136,10 @@ def test_every_record_is_there(released):
     assert_records_are_whole(released, list(released.manifest["partitions"]))
 
 
+def test_s37_a_cluster_of_any_release_is_raised_to_the_version_whose_retention_waits(released):
+    assert json.loads(released.kraft("cluster", "version", "--format", "json"))["version"] == 15
+
+
 def assert_records_are_whole(released: Released, names: list[str]) -> None:
     consumer = Consumer(released.client | {"group.id": "reader", "enable.partition.eof": False})
     for name in names:

@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from metadata import features
 from tests.schedules.sites import HOUR_S, eventually, text
 
 pytestmark = pytest.mark.long
@@ -81,10 +80,3 @@ async def test_revision_needs_an_id_and_does_not_go_with_if_absent(site):
     await run_now(site, "", status=400)
     for fields in ({"id": None}, {"if_absent": True}):
         assert "if_revision needs an id" in (await run_now(site, "0", status=400, **fields))["message"]
-
-
-async def test_revision_waits_for_its_metadata_version(site, monkeypatch):
-    monkeypatch.setattr(features, "CONFIRMED_ACTIONS", site.node.image.cluster_metadata_version + 1)
-    refusal = await run_now(site, "0", status=400)
-    assert "if_revision" in refusal["message"]
-    assert "metadata version" in refusal["message"]

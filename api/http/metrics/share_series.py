@@ -93,5 +93,5 @@ def _retention_s(node: Node, name: str) -> float | None:
     )
     if "compact" in policy or int(size_bytes) >= 0:
         return None
-    waits = retention_waits(topic.configs, node.image.cluster_metadata_version)
+    waits = retention_waits(topic.configs)
     return math.inf if waits or int(time_ms) < 0 else int(time_ms) / 1000

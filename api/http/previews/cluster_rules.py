@@ -4,13 +4,10 @@ from collections.abc import Iterator, Sequence
 
 from api.http.access.rights import client_rights
 from api.http.previews.record_rules import caused_by
-from api.http.previews.usage import may_describe_group, may_describe_topic, read_usage
 from api.http.routing.consequences import BrokerRemoval, Consequence, VersionRise, loss_later, protection_ends
 from broker.health.differing_access import access_differences
 from broker.health.trouble_reasons import name_nodes
 from broker.node import Node
-from broker.steps import keep
-from metadata import features
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.access.file_access import (
@@ -25,8 +22,6 @@ from metadata.access.file_access import (
 )
 from metadata.broker_settings import CLUSTER_WIDE
 from metadata.file_defaults import FILE_DEFAULTS, assignment, most_cautious
-from metadata.image import Topic
-from metadata.topic_configs import retention_of, retention_waits
 
 
 async def judge_broker_removals(node: Node, proposals: Sequence[BrokerRemoval]) -> list[Consequence]:
@@ -88,30 +83,4 @@ async def judge_version_rises(node: Node, proposals: Sequence[VersionRise]) -> l
     new = max(proposal.version for proposal in proposals)
     if new <= old:
         return []
-    found = [protection_ends("You can't roll back to the previous release afterwards.")]
-    if old < features.WAITING_RETENTION <= new:
-        found += await _holding_queues(node, new)
-    return caused_by(proposals, found)
-
-
-async def _holding_queues(node: Node, version: int) -> list[Consequence]:
-    """Return the queues without workers for which the default retention begins to wait."""
-
-    def begins_to_wait(topic: Topic) -> bool:
-        values = retention_of(topic.configs, node.topic_defaults)
-        expires = "delete" in values["cleanup.policy"] and values["retention.ms"] != "-1"
-        return expires and retention_waits(topic.configs, version) and may_describe_topic(topic.name)
-
-    topics = await keep(begins_to_wait, node.image.topics.values())
-    usage = await read_usage(node, topics)
-    names = {topic.topic_id: topic.name for topic in topics}
-    sentences = [
-        f"The default retention will wait for queue {name}, which has no workers, so these topics can grow without "
-        f"limit: {', '.join(sorted(names[topic_id] for topic_id in queue.topic_ids))}. If the queue is abandoned, "
-        "delete it."
-        for name, queue in sorted(usage.queues.items())
-        if queue.topic_ids and not queue.has_workers and may_describe_group(name)
-    ]
-    if topics and not usage.is_complete:
-        sentences.append("Could not list the queues that would begin to hold records: a coordinator does not respond.")
-    return [protection_ends(sentence, is_destructive=False) for sentence in sentences]
+    return caused_by(proposals, [protection_ends("You can't roll back to the previous release afterwards.")])

@@ -59,10 +59,10 @@ def triggered_effects(configs: Iterable[TopicConfig], old: Values, new: Values) 
     return list(found.values())
 
 
-def topic_values(node: Node, own: Values, defaults: Values) -> dict[str, str]:
+def topic_values(own: Values, defaults: Values) -> dict[str, str]:
     """Return a topic's values in force. `retention.waits` says whether its `retention.ms` waits, for any reason."""
     values = {name: in_force(name, own, defaults) for name in TOPIC_CONFIGS}
-    values[RETENTION_WAITS] = "true" if retention_waits(own, node.image.cluster_metadata_version) else "false"
+    values[RETENTION_WAITS] = "true" if retention_waits(own) else "false"
     return values
 
 
@@ -110,7 +110,7 @@ def _of_group(node: Node, usage: Usage, proposal: GroupSettings) -> Iterator[Con
         elif triggered.effect.needs is Needs.LETTER_TOPIC:
             # A client that may name the topic may also describe it. Any other must not learn that it exists.
             topic = node.image.topic(new[name]) if may_describe_topic(new[name]) else None
-            if topic is not None and ignores_queues(topic_values(node, topic.configs, node.topic_defaults)):
+            if topic is not None and ignores_queues(topic_values(topic.configs, node.topic_defaults)):
                 yield triggered.consequence(subject, keep_letters=keep_letters_advice(topic.name))
         else:
             yield triggered.consequence(subject)

@@ -84,8 +84,8 @@ class _Comparison:
         key = is_named, frozenset(before.items()), frozenset(after.items())
         if key not in self._known:
             facts = {IS_NAMED_FOR_LETTERS: "true" if is_named else "false"}
-            old = topic_values(self._node, before, self._node.topic_defaults) | facts
-            new = topic_values(self._node, after, self._new_defaults) | facts
+            old = topic_values(before, self._node.topic_defaults) | facts
+            new = topic_values(after, self._new_defaults) | facts
             self._known[key] = old, new, triggered_effects(TOPIC_CONFIGS.values(), old, new)
         return self._known[key]
 

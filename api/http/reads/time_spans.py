@@ -18,7 +18,6 @@ from api.http.routing.declaration import route
 from api.http.routing.path_templates import PARTITION
 from broker.fetches.time_spans import SCAN_S, FindTimeSpan, TimeRange, TimeSpan, find_time_span
 from broker.replication.replica import STORE_WAIT_MS
-from metadata import features
 from metadata.image import Broker, Topic
 from metadata.integers import MAX_INT64
 
@@ -74,8 +73,6 @@ async def next_span(context: Context, topic: Topic, partition: int, offset: int,
     call = FindTimeSpan(topic.topic_id, partition, offset, wanted)
 
     async def remotely(leader: Broker) -> TimeSpan:
-        if leader.metadata_version_max < features.TIME_SPANS:
-            return TimeSpan(offset, MAX_INT64)
         return await node.calls.records.call(leader, call, timeout_s=CALL_S)
 
     target = Target(context, topic, partition, may_forward=True)

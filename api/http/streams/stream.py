@@ -50,7 +50,6 @@ from api.http.streams.reader import Piece, StreamGap, StreamReader
 from api.http.streams.search import SEARCHES, SLICE_BYTES, batches_to_parse, count_records, select
 from api.http.streams.search_query import SearchQuery, filter_of
 from broker.search.record_filter import RecordFilter
-from metadata import features
 from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
 from runtime.background.client_tasks import current_flow, current_request, pause
@@ -174,7 +173,7 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
     decode = form.decode if isinstance(form, DecodedForm) else None
     decodes = query.format == "schema" or (query.search_decoded and query.is_search)
     options = StreamOptions(
-        event_format=_event_format(context, topic, media_type),
+        event_format=_event_format(topic, media_type),
         form=form,
         max_records=query.max_records or MAX_INT64,
         timeout_s=None if query.timeout is None else query.timeout / 1000,
@@ -204,12 +203,10 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
     return answer
 
 
-def _event_format(context: Context, topic: Topic, media_type: str) -> events.EventFormat:
+def _event_format(topic: Topic, media_type: str) -> events.EventFormat:
     if media_type == NDJSON:
         return events.Lines()
-    # A browser may resume at a node of the previous release, and would give up at its refusal of the id.
-    may_mark = context.node.image.cluster_metadata_version >= features.MARKED_EVENT_IDS
-    return events.ServerSentEvents(topic.topic_id if may_mark else None)
+    return events.ServerSentEvents(topic.topic_id)
 
 
 def _parse_start(last_id: str, query: StreamQuery, partitions: list[int]) -> tuple[Offsets, int | None]:

@@ -31,10 +31,8 @@ from api.http.routing.paths import ABOUT_LEADER, check_topic_id, is_forwarded, l
 from api.http.routing.route import SecondCopy
 from broker.record_deletion import UP_TO_HIGH_WATERMARK, delete_records
 from broker.replication.replica import Replica
-from metadata import features
 from metadata.image import Broker, Topic
 from metadata.integers import MAX_INT64
-from metadata.versions import check_version
 from wire.identifiers import uuid_to_text
 
 GRACE_S: Final = 1.0
@@ -44,7 +42,7 @@ class Trim(Struct, forbid_unknown_fields=True, omit_defaults=True):
     before_offset: Annotated[int, Meta(ge=0, le=MAX_INT64)] | None
     """The first offset to keep. With null, all records that consumers can read at the moment are deleted."""
     mirror_topic_id: str | None = None
-    """Delete only if the topic has this id, and still has `mirror.source`. It needs metadata version 15."""
+    """Delete only if the topic has this id, and still has `mirror.source`."""
 
 
 class TrimmedPartition(Answer):
@@ -87,7 +85,6 @@ async def post_trim(
     timeout_s = context.settings.admin_timeout_s
     only_mirror = body.mirror_topic_id is not None
     if only_mirror:
-        check_version(node.image, features.MIRROR_TRIMS, "mirror_topic_id")
         check_topic_id(topic, body.mirror_topic_id)
 
     async def locally(replica: Replica, leader: Broker) -> tuple[TrimmedPartition | msgspec.Raw, Broker]:

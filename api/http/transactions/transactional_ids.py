@@ -34,7 +34,6 @@ from broker.transactions.calls import AbortTransaction, AwaitEnd
 from broker.transactions.search import Entry, Selection
 from broker.transactions.transaction import ENDING, NO_TIME, State, TransactionPartition
 from broker.transactions.transitions import check_start
-from metadata import features
 from metadata.access.acls import Operation, ResourceType
 from wire.errors import ErrorCode, RefusedError
 
@@ -176,8 +175,7 @@ async def abort_transaction(request: web.Request, context: Context, query: Abort
     try:
         with transaction_errors(), audited({"change": "abort transaction", "name": name}):
             check_start(found.transaction, query.start_timestamp)
-            can_check = context.node.image.cluster_metadata_version >= features.CONFIRMED_ACTIONS
-            call = AbortTransaction(name, query.start_timestamp if can_check else None)
+            call = AbortTransaction(name, query.start_timestamp)
             aborted = await transactions.call_coordinator(name, call)
     except RefusedError as refused:
         if refused.code in host.RETRIABLE:  # S15: the decision may be in the log

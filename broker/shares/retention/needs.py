@@ -60,7 +60,7 @@ class Needs(Struct, frozen=True):
 
 
 class ListNeeds(BrokerCall[Needs], frozen=True):
-    """Asks a broker what the queues that it coordinates need in these partitions. It needs metadata version 15."""
+    """Asks a broker what the queues that it coordinates need in these partitions."""
 
     partitions: list[SharedPartition]
 

@@ -55,33 +55,32 @@ def test_m5_every_setting_of_kafka_and_of_kraft_has_a_rule():
 )
 @pytest.mark.parametrize("config_source", [OF_TOPIC, OF_BROKERS, BUILT_IN])
 def test_m5_a_value_in_force_is_copied_in_a_form_that_this_cluster_takes(there, here, config_source):
-    followed = followed_topic_settings(described(there, config_source), 14)
+    followed = followed_topic_settings(described(there, config_source))
     assert (followed.values, followed.left_out) == (here or there, [])
     for key, value in followed.values.items():
         validate(key, value)
 
 
 @pytest.mark.parametrize(
-    ("config_source", "retention_ms", "metadata_version", "waits"),
+    ("config_source", "retention_ms", "waits"),
     [
-        (BUILT_IN, "604800000", 15, True),
-        (OF_BROKERS, "1000", 15, True),
-        (OF_BROKERS, "-1", 15, False),
-        (OF_TOPIC, "1000", 15, False),
-        (OF_BROKERS, "1000", 14, False),
+        (BUILT_IN, "604800000", True),
+        (OF_BROKERS, "1000", True),
+        (OF_BROKERS, "-1", False),
+        (OF_TOPIC, "1000", False),
     ],
 )
-def test_s37_the_sources_default_retention_becomes_no_hard_limit(config_source, retention_ms, metadata_version, waits):
-    followed = followed_topic_settings(described({"retention.ms": retention_ms}, config_source), metadata_version)
+def test_s37_the_sources_default_retention_becomes_no_hard_limit(config_source, retention_ms, waits):
+    followed = followed_topic_settings(described({"retention.ms": retention_ms}, config_source))
     assert followed.values == {"retention.ms": retention_ms} | ({"retention.waits": "true"} if waits else {})
 
 
 def test_m5_a_setting_that_is_not_copied_is_named_if_the_topic_or_the_brokers_have_changed_it():
     changed = {"min.insync.replicas": "2", "segment.jitter.ms": "9", "of.a.later.kafka": "1"}
     for config_source, expected in ((OF_TOPIC, list(changed)), (OF_BROKERS, list(changed)), (BUILT_IN, [])):
-        followed = followed_topic_settings(described(changed, config_source), 14)
+        followed = followed_topic_settings(described(changed, config_source))
         assert (followed.values, followed.left_out) == ({}, expected)
-    assert followed_topic_settings(described({"min.insync.replicas": "1"}, OF_BROKERS), 14).left_out == []
+    assert followed_topic_settings(described({"min.insync.replicas": "1"}, OF_BROKERS)).left_out == []
 
 
 def test_m5_only_a_share_group_gets_the_brokers_defaults_and_what_it_cannot_get_is_named():

@@ -102,8 +102,5 @@ def test_doctor_names_what_will_stop_working_before_a_node_is_restarted(
         "super.users has a name that matches nobody",
         "1 ACL can never apply",
         "1 quota can never apply",
-        "HTTP clients on a node's own machine must log in",
-        "a token no longer logs in",
-        "closes the folder of remote.storage.url",
     ):
         assert text in said

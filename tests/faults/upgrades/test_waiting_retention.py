@@ -1,13 +1,12 @@
-"""The default retention waits for queues from `kraft cluster upgrade` on, and the way there deletes nothing (S37)."""
+"""The default retention waits for queues from the first new node on, and the way there deletes nothing (S37)."""
 
 import signal
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.faults.conftest import Form
-from tests.faults.harness.cluster import KRAFT, Node
+from tests.faults.harness.cluster import Node
 from tests.faults.harness.rolling_restarts import ask
 from tests.faults.harness.upgrades import RELEASE_OF_VERSION_14, Release, unpack
 from tests.waiting import wait_until
@@ -16,7 +15,7 @@ TOPICS = ("jobs", "limited", "plain")
 
 
 @pytest.mark.regression
-def test_an_upgrade_and_a_rollback_keep_all_records_and_the_upgrade_names_idle_queues(
+def test_the_raise_to_version_15_and_a_rollback_keep_all_records(
     form: Form, older: Release, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ):
     with monkeypatch.context() as of_older:
@@ -47,14 +46,12 @@ def test_an_upgrade_and_a_rollback_keep_all_records_and_the_upgrade_names_idle_q
         ask(node, "GET", "/topics/jobs/retention-preview?retention_ms=1")
         assert starts() == [0, 0, 0]
 
-    for environment in ({"PYTHONPATH": older.path}, {}, {"PYTHONPATH": older.path}, {}):
+    last = {"PYTHONPATH": older.path}
+    for environment, version in ((last, 14), ({}, 15), (last, 15), ({}, 15)):
         for node in nodes:
             restart(node, environment)
-        ask(nodes[0], "PUT", "/topics/jobs/configs/retention.waits", {"value": "true"}, status=(400, 404))
+            assert ask(node, "GET", "/metadata-version")["version"] == version
 
-    upgrade = [str(KRAFT), "-b", cluster.servers, "--yes", "cluster", "upgrade"]
-    warning = subprocess.run(upgrade, capture_output=True, text=True, check=True).stderr
-    assert "queue forgotten, which has no workers, so these topics can grow without limit: jobs." in warning
     ask(nodes[0], "PUT", "/broker-configs/log.retention.ms", {"value": "1"}, status=(204,))
     wait_until(lambda: "queue forgotten keeps records of topic jobs" in cluster.kraft("status"), "the notice")
     wait_until(lambda: starts() == [0, 0, 12], "only the topic without a queue has expired")

@@ -2,16 +2,14 @@
 
 import pytest
 
-from metadata import codec, features
+from metadata import codec
 from metadata.access.acl_rules import AclRules
 from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
 from metadata.access.credentials import ScramCredential, ScramMechanism
 from metadata.access.lockout import Requester
-from metadata.commands import AlterAcls, AlterUser
-from metadata.deciding.access_changes import alter_acls, alter_user
-from metadata.requests import AlterAclsRequest, AlterUserRequest, SetMetadataVersionRequest
+from metadata.requests import AlterAclsRequest, AlterUserRequest
 from tests.metadata.harness.world import World, outcome
-from wire.errors import ErrorCode, RefusedError
+from wire.errors import ErrorCode
 
 SHA_256, SHA_512 = ScramMechanism.SHA_256, ScramMechanism.SHA_512
 OLD, NEW = (ScramCredential(salt, 4096, b"k" * 32, b"s" * 32) for salt in (b"old", b"new"))
@@ -109,23 +107,3 @@ def test_two_changes_that_are_each_harmless_do_not_lock_their_sender_out_togethe
         for one in either
     ]
     assert [outcome(world.propose(proposal)) for proposal in proposals] == [ErrorCode.NONE, ErrorCode.POLICY_VIOLATION]
-
-
-def test_before_the_upgrade_commands_stay_readable_and_lockouts_are_refused_too():
-    world = World(brokers=1)
-    world.ask(SetMetadataVersionRequest(version=features.GUARDED_ACCESS - 1))
-    create(world, SHA_256, SHA_512)
-    create(world, SHA_256, name="bob")
-    alter = of_cluster(Operation.ALTER)
-    assert alter_acls(AlterAclsRequest(added=(alter,), requester=KIM), world.image) == AlterAcls(added=(alter,))
-    world.ask(AlterAclsRequest(added=(alter,)))
-    deletion = AlterUserRequest(name="bob", credentials={}, deletes_rules="all", requester=KIM)
-    assert alter_user(deletion, world.image) == AlterUser(name="bob", credentials={})
-    assert set_alone(world, SHA_512) == {SHA_256: OLD, SHA_512: NEW}
-    assert b"lone_credentials" not in codec.encode_snapshot(world.image)
-    for lockout in (
-        AlterAclsRequest(removed=(alter,), requester=KIM),
-        AlterUserRequest(name="kim", credentials={}, requester=KIM),
-    ):
-        with pytest.raises(RefusedError, match="would be locked out"):
-            world.ask(lockout)

@@ -71,7 +71,7 @@ class SimulatedRoutes:
 
         return await self._ask(read)
 
-    async def trim_mirror(self, start_offset: int, **_: int) -> None:
+    async def trim_mirror(self, start_offset: int) -> None:
         await self._ask(
             lambda node, replica: delete_records(
                 replica,

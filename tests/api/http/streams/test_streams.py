@@ -16,7 +16,7 @@ from api.http.reads.record_rendering import FetchedRecord
 from api.http.streams import search, stream
 from api.http.streams.events import StreamEvent
 from broker.search.record_filter import RecordFilter
-from metadata.requests import CreatePartitionsRequest, SetMetadataVersionRequest
+from metadata.requests import CreatePartitionsRequest
 from tests.api.http.conftest import waits_for_leaders
 from tests.api.http.harness.event_streams import NDJSON, SSE, TOPIC, Events
 from tests.waiting import until
@@ -161,11 +161,6 @@ async def test_s17_a_stream_that_names_its_topics_id_does_not_resume_in_a_recrea
 @pytest.mark.parametrize("is_in_header", [True, False])
 async def test_s17_a_stream_that_resumes_in_a_recreated_topic_reports_a_gap_and_starts_again(api, is_in_header):
     await api.topic()
-    async with stream_of(api, "offset=earliest") as before_upgrade:
-        await send(api, b"oldest")
-        await before_upgrade.values(1)
-    assert "@" not in before_upgrade.event_id, "a node of the previous release could not resume it"
-    api.cluster.ask(SetMetadataVersionRequest(version=15))
     async with stream_of(api) as events:
         await send(api, b"old", b"old")
         await events.values(2)
