@@ -4,21 +4,16 @@ from typing import Final, TypedDict
 
 import click
 
-from broker.health.conditions import Condition
 from cli.changes.questions import (
     confirm_changes,
     confirm_loss,
-    read_consequences,
 )
-from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
-from cli.terminal.plain_text import printable
 from cli.terminal.rendering import print_document
 from kraft_log.core.requests.session import CALLS
-from metadata import features
 
 COMMANDS: Final = {
     "version": ("cli.cluster:version", "Show the metadata version, and nodes with an older release."),
@@ -49,9 +44,7 @@ def upgrade() -> None:
     """Raise the cluster's metadata version, which turns on the features of the new release.
 
     Do this when all nodes run the new release and it works for you. You can't roll back afterwards, because the
-    previous release can't read the new metadata. Clients notice nothing, unless this command warns that nodes will
-    refuse their tokens, or new groups, transactional ids or schedules, or that their files have different defaults.
-    It also lists the queues without workers, whose unfinished jobs the default retention will no longer delete.
+    previous release can't read the new metadata.
 
     A terminal asks first, and a script needs -y.
     """
@@ -61,15 +54,9 @@ def upgrade() -> None:
     if found["older_broker_ids"]:
         raise Failure(f"{_older_text(found)}: upgrade and restart first", ExitCode.CONFLICT)
     if found["version"] < found["latest_version"]:
-        _warn_of_tokens(client, found["version"])
-        _warn_of_stored_state(client)
         rise = CALLS.update_metadata_version({"version": found["latest_version"]})
-        defaults = _changed_defaults(client, found)
-        if invocation.assume_yes:  # this step is the only one at which the operator can learn of them
-            for sentence in (*(each["sentence"] for each in read_consequences(client, [rise])), *defaults):
-                click.echo(f"kraft: warning: {printable(sentence)}", err=True)
         question = f"Raise the metadata version from {found['version']} to {found['latest_version']}?"
-        confirm_loss(client, question, [rise], details=defaults)
+        confirm_loss(client, question, [rise])
         client.ask(rise)
         found = read_version(client)
         for advice in _keeping_advice(client):
@@ -103,52 +90,6 @@ def _keeping_advice(client: HttpClient) -> list[str]:
         return []  # the upgrade has succeeded, and must not look as if it had failed
     is_off = {VOTERS_ADVICE: not keeping["wanted_voters"], REPLICAS_ADVICE: keeping["replica_moves"] == "off"}
     return [advice for advice in is_off if is_off[advice]]
-
-
-def _changed_defaults(client: HttpClient, found: "Versions") -> list[str]:
-    """Return a sentence for each default that changes on some node when the most cautious file begins to win."""
-    from cli.node_settings.file_defaults import upgrade_changes  # noqa: PLC0415 - slow to import
-
-    try:
-        begins_now = found["version"] < features.CAUTIOUS_DEFAULTS <= found["latest_version"]
-        return list(upgrade_changes(client)) if begins_now else []
-    except Failure as failure:
-        return [f"The defaults in the nodes' files could not be compared: {failure.problem}."]
-
-
-def _warn_of_stored_state(client: HttpClient) -> None:
-    """Warn of each node whose stored state is near or above its limit."""
-    try:
-        found = client.api.get_health(limit=1)["conditions"]
-        warnings = [
-            condition["message"] for condition in found if condition["name"] == Condition.STATE_NEARLY_FULL.label
-        ]
-    except Failure as failure:
-        warnings = [f"can't check whether the stored state fits into node.memory.bytes: {failure.message}"]
-    for warning in warnings:
-        click.echo(f"kraft: warning: {warning}", err=True)
-
-
-def _warn_of_tokens(client: HttpClient, version: int) -> None:
-    """Warn of each node that accepts tokens but has no expected audience set.
-
-    After the upgrade, such a node refuses all tokens that name an audience.
-    """
-    from broker.access.token_settings import AUDIENCE_KEY, WITHOUT_AUDIENCE  # noqa: PLC0415 - rare
-    from metadata.access.file_access import KEYS_URL  # noqa: PLC0415 - rare
-
-    if version >= features.TOKEN_AUDIENCE:
-        return
-    for broker in list_brokers(client):
-        node = f"node {broker['broker_id']}"
-        try:
-            rows = client.api.list_broker_configs(broker["broker_id"])["data"]
-        except Failure as failure:
-            click.echo(f"kraft: warning: can't check {AUDIENCE_KEY} of {node}: {failure.message}", err=True)
-            continue
-        values = {row["name"]: row["value"] for row in rows}
-        if values.get(KEYS_URL) and not values.get(AUDIENCE_KEY):
-            click.echo(f"kraft: warning: {node}: {WITHOUT_AUDIENCE}", err=True)
 
 
 class Versions(TypedDict):

@@ -28,18 +28,6 @@ def test_an_upgrade_ends_with_one_command(kraft, cluster, version):
     assert json.loads(ended.out) == {"version": 2, "latest_version": 2, "older_broker_ids": []}
 
 
-@pytest.mark.parametrize(
-    ("url", "audience", "warns"), [("file:k", None, True), ("file:k", "*", False), (None, None, False)]
-)
-def test_an_upgrade_warns_of_tokens_that_will_be_refused(kraft, cluster, version, url, audience, warns):
-    values = {"sasl.oauthbearer.jwks.endpoint.url": url, "sasl.oauthbearer.expected.audience": audience}
-    listed = {"metadata": {"next": None}, "data": [{"name": name, "value": value} for name, value in values.items()]}
-    cluster.rules.append(lambda _, path: (200, listed) if path.endswith("/configs") else None)
-    ended = kraft("cluster", "upgrade")
-    assert warns is ("warning: node 1: sasl.oauthbearer.expected.audience is not set" in ended.err)
-    assert version["version"] == 1, "the warning comes before the question"
-
-
 @pytest.mark.parametrize(("ids", "text"), [([2], "Node 2 runs an older release"), ([1, 3], "Nodes 1, 3 run an older")])
 def test_an_older_node_is_named(kraft, version, ids, text):
     version["older_broker_ids"] = ids
