@@ -13,7 +13,6 @@ from archive.checkpoints import PartitionCopy, TopicCopy
 from archive.manifests import entries_from
 from archive.names import TOPICS_PREFIX, partition_prefix
 from archive.partition_files import PartitionFiles
-from archive.s3_store import S3Store
 from archive.store import ArchivedFileError, DamagedFileError, MissingFileError, Store
 
 SMALL_BYTES: Final = 128 * 1024
@@ -23,12 +22,10 @@ SAMPLED_COUNT: Final = 8
 
 async def find_archived_file(store: Store, topics: Iterable[TopicCopy]) -> ArchivedFileError | None:
     """Return the error of an archived file that the copies of these topics need, or None. Raises StoreError."""
-    if not isinstance(store, S3Store):
-        return None
     needed = _NeededFiles(store, topics)
     if not needed.copies:
         return None
-    files = [file for file in await store.oldest_first(TOPICS_PREFIX) if _folder_of(file.key) in needed.copies]
+    files = [file for file in await store.archivable_files(TOPICS_PREFIX) if _folder_of(file.key) in needed.copies]
     large_keys = [file.key for file in files if file.size_bytes >= SMALL_BYTES]
     sample = set(random.sample(large_keys, min(len(large_keys), SAMPLED_COUNT)))
     readable_rank = -1

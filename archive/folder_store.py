@@ -3,20 +3,21 @@
 It has its own threads, so a mount that hangs delays no other work.
 
 A file is written and synced under a temporary name, and gets its real name only then. So a crash leaves no partial file
-under a real name. Only `make_folder` creates the store's folder. If the folder is missing at any other time, that is an
-error, because its mount may be lost.
+under a real name. Only `make_folder` and `lock` create the store's folder. If the folder is missing at any other time,
+that is an error, because its mount may be lost.
 """
 
 import asyncio
 import contextlib
 import errno
+import fcntl
 import os
 import secrets
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
 
-from archive.store import StoreError, missing_file, truncated_file
+from archive.store import ListedFile, LockedError, StoreError, missing_file, truncated_file
 from logstore.storage import PosixStorage, write_fully
 from runtime.background.thread_pool import ThreadPool
 from runtime.system.syncs import sync_file
@@ -31,6 +32,8 @@ _PRIVATE_FILE: Final = 0o600
 
 
 class FolderStore:
+    has_server: Final = False
+
     def __init__(self, path: str, *, is_private: bool = False) -> None:
         """With `is_private`, only their owner can read new files and folders. A secret file is always private."""
         self._root = Path(path).absolute()
@@ -42,8 +45,16 @@ class FolderStore:
     def url(self) -> str:
         return str(self._root)
 
-    def make_folder(self) -> None:
-        """Create the store's folder durably, unless it exists. Its parent must exist. Raises StoreError."""
+    def url_of(self, key: str) -> str:
+        return f"{self.url}/{key}"
+
+    async def is_missing(self) -> bool:
+        return not await self._run("list", "the files", self._root.is_dir)
+
+    async def make_folder(self) -> None:
+        await asyncio.get_running_loop().run_in_executor(self._threads, self._make_root)
+
+    def _make_root(self) -> None:
         try:
             if not self._root.is_dir():
                 self._root.mkdir(self._folder_mode)
@@ -51,8 +62,22 @@ class FolderStore:
         except OSError as error:
             raise StoreError(f"cannot create the folder {self.url}: {error.strerror}") from error
 
-    async def exists(self) -> bool:
-        return await self._run("list", "the files", self._root.is_dir)
+    @contextlib.contextmanager
+    def lock(self, key: str, *, label: str) -> Iterator[None]:
+        self._make_root()
+        path = self._root / key
+        with contextlib.ExitStack() as opened:
+            try:
+                path.parent.mkdir(parents=True, exist_ok=True)
+                fcntl.flock(opened.enter_context(path.open("ab")), fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise LockedError(f"{label} is locked") from None
+            except OSError as error:
+                raise StoreError(f"cannot write to {label}: {error.strerror}") from error
+            yield
+
+    async def honours_conditions(self, folder: str = "") -> bool:  # noqa: ARG002 - as in `Store`
+        return True
 
     async def put(self, key: str, data: Buffer) -> None:
         await self._run("write", key, lambda: self._write(key, data, mode=self._file_mode, publish=Path.replace))
@@ -95,8 +120,6 @@ class FolderStore:
         return await self._run("read", key, read)
 
     async def drop_from_cache(self, key: str) -> None:
-        """Ask the kernel to forget the file's content, so that the next read shows what the disk has."""
-
         def drop() -> None:
             # The read reports any failure. macOS lacks the call.
             with contextlib.suppress(OSError, AttributeError), (self._root / key).open("rb") as file:
@@ -139,6 +162,9 @@ class FolderStore:
 
         keys = [key async for key in self.list(prefix)]
         return await self._run("list", prefix or "the files", measure) if keys else {}
+
+    async def archivable_files(self, prefix: str) -> Sequence[ListedFile]:  # noqa: ARG002 - as in `Store`
+        return ()
 
     async def delete(self, keys: Sequence[str]) -> None:
         def delete() -> None:

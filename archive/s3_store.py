@@ -13,11 +13,19 @@ import contextlib
 import random
 from collections.abc import AsyncIterator
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from archive.s3_failures import S3RequestError, is_panic
 from archive.s3_settings import CHECKSUM, choose_settings, hide_unused_variables
-from archive.store import ArchivedFileError, DeniedError, MissingFileError, StoreError, missing_file, truncated_file
+from archive.store import (
+    ArchivedFileError,
+    DeniedError,
+    ListedFile,
+    MissingFileError,
+    StoreError,
+    missing_file,
+    truncated_file,
+)
 from runtime.background.backoff import Backoff
 from runtime.background.timer import Timer
 
@@ -48,11 +56,6 @@ MARGIN: Final = 10
 CONDITION_TEST: Final = "conditional-write-test"
 """The key of a small file that shows whether the server supports conditional writes."""
 _CONDITION_TEST_TEXT: Final = b"Kraft tries to create this file again, to see whether the server refuses that.\n"
-
-
-class ListedFile(NamedTuple):
-    key: str
-    size_bytes: int
 
 
 class UploadWatch:
@@ -104,6 +107,8 @@ class UploadWatch:
 
 
 class S3Store:
+    has_server: Final = True
+
     def __init__(self, url: S3Url, environment: Mapping[str, str], retry_limits: RetryLimits) -> None:
         """Set up the client, without a request.
 
@@ -155,6 +160,19 @@ class S3Store:
     @property
     def url(self) -> str:
         return str(self._settings.url)
+
+    def url_of(self, key: str) -> str:
+        address, mark, query = self.url.partition("?")
+        return f"{address}/{key}{mark}{query}"
+
+    async def is_missing(self) -> bool:
+        return False
+
+    async def make_folder(self) -> None:
+        """Do nothing, because a prefix needs no creation, and only an operator creates a bucket."""
+
+    def lock(self, key: str, *, label: str) -> contextlib.nullcontext[None]:  # noqa: ARG002 - as in `Store`
+        return contextlib.nullcontext()
 
     async def put(self, key: str, data: Buffer) -> None:
         await self._request("write", key, lambda: self._write(key, data, "overwrite"))
@@ -253,6 +271,9 @@ class S3Store:
             raise truncated_file(self, key, end)
         return data
 
+    async def drop_from_cache(self, key: str) -> None:
+        """Do nothing, because every read goes to the server."""
+
     async def list(self, prefix: str) -> AsyncIterator[str]:
         async for files in self._listing(prefix):
             for file in files:
@@ -265,8 +286,7 @@ class S3Store:
     async def sizes(self, prefix: str) -> dict[str, int]:
         return {file["path"]: file["size"] async for files in self._listing(prefix) for file in files}
 
-    async def oldest_first(self, prefix: str) -> Sequence[ListedFile]:
-        """Return the files beneath `prefix` in the order in which they were written."""
+    async def archivable_files(self, prefix: str) -> Sequence[ListedFile]:
         dated = [
             (file["last_modified"], ListedFile(file["path"], file["size"]))
             async for files in self._listing(prefix)

@@ -5,6 +5,7 @@ can't take a log directory offline (R4). No message contains a secret.
 """
 
 from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AbstractContextManager
 from typing import NamedTuple, Protocol
 
 from wire.record_batch import Buffer
@@ -38,6 +39,15 @@ class DeniedError(StoreError):
     """The store accepts the access keys, but they do not have the right for this request."""
 
 
+class LockedError(StoreError):
+    """Another process, or another caller in this process, holds the lock."""
+
+
+class ListedFile(NamedTuple):
+    key: str
+    size_bytes: int
+
+
 class RetryLimits(NamedTuple):
     """For how long a store repeats a request while its server is busy or can't be reached."""
 
@@ -50,6 +60,38 @@ class Store(Protocol):
     @property
     def url(self) -> str:
         """The store's URL, for messages."""
+        ...
+
+    @property
+    def has_server(self) -> bool:
+        """Whether requests go to a server. They may then cost money, and are retried while that server is away."""
+        ...
+
+    def url_of(self, key: str) -> str:
+        """Return the URL of a file or a folder in the store, for messages."""
+        ...
+
+    async def is_missing(self) -> bool:
+        """Return whether the store is a folder that `make_folder` has yet to create."""
+        ...
+
+    async def make_folder(self) -> None:
+        """Create the store's folder durably, unless it exists. Its parent must exist. A bucket needs no folder."""
+        ...
+
+    def lock(self, key: str, *, label: str) -> AbstractContextManager[None]:
+        """Hold the lock with this key until the block or the process ends, and create the folders that it needs.
+
+        Raises LockedError if the lock is taken. `label` names what the lock protects, for messages. A bucket has no
+        locks and lets every caller in, so a lock may only refuse early what `create` would refuse later.
+        """
+        ...
+
+    async def honours_conditions(self, folder: str = "") -> bool:
+        """Check that `create` refuses a key that is taken, and return False if it overwrites the file instead.
+
+        The check may leave a small file in `folder`, which is empty or ends with a slash.
+        """
         ...
 
     async def put(self, key: str, data: Buffer) -> None:
@@ -75,6 +117,10 @@ class Store(Protocol):
         """The bytes from `start` to `end`, by default all; raises DamagedFileError if the file ends before `end`."""
         ...
 
+    async def drop_from_cache(self, key: str) -> None:
+        """Have this machine forget the file's content, so that the next read shows what is really stored."""
+        ...
+
     def list(self, prefix: str) -> AsyncIterator[str]:
         """Yield the keys of all files beneath `prefix`, which is empty or ends with a slash.
 
@@ -91,6 +137,10 @@ class Store(Protocol):
 
     async def sizes(self, prefix: str) -> dict[str, int]:
         """Return the size in bytes of each file beneath `prefix`, by key. The prefix is empty or ends with a slash."""
+        ...
+
+    async def archivable_files(self, prefix: str) -> Sequence[ListedFile]:
+        """Return the files beneath `prefix` that a lifecycle rule could archive, oldest first. A folder has none."""
         ...
 
     async def delete(self, keys: Sequence[str]) -> None:

@@ -325,7 +325,6 @@ USERS_OF_THE_DEFAULT_POOL = {
     "api/http/metrics/node_series.py": "two short reads of /proc, which must not wait behind clients' computations",
     "api/http/protocol/kept_reply.py": "each document is built once",
     "api/http/routing/dispatch.py": "each module is imported once",
-    "broker/remote/checkpoints.py": "the node's own work",
     "runtime/background/client_threads.py": "only on the loops of tests and of the simulator",
 }
 

@@ -13,7 +13,6 @@ import shlex
 from dataclasses import dataclass
 from typing import Final
 
-from archive.folder_store import FolderStore
 from archive.partition_files import PartitionFiles
 from archive.store import StoreError
 from broker import steps
@@ -112,7 +111,7 @@ class ForgottenRecords:
         try:
             # The folder of `kraft up` is made when a topic first needs it, so its absence is no failure here.
             may_be_absent = image.remote.checkpoint is None
-            if may_be_absent and isinstance(store := ownership.store, FolderStore) and not await store.exists():
+            if may_be_absent and await ownership.store.is_missing():
                 self._has_forgotten_store = False
                 for doubt in list(self._doubts.values()):
                     self._release(doubt)

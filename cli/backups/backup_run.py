@@ -34,11 +34,9 @@ from archive.checkpoints import (
     with_schedule_pages,
 )
 from archive.completeness import hold_groups_back, may_lack_results, with_gaps
-from archive.folder_store import FolderStore
 from archive.histories import continues
 from archive.names import Writer
 from archive.partition_files import PartitionFiles
-from archive.s3_store import S3Store
 from archive.store import DamagedFileError, MissingFileError, Store, StoreError
 from cli.backups.cluster_state import keep_topics, read_cluster_state, select_topics
 from cli.backups.earlier_backups import UNFINISHED, EarlierBackups, covers, read_earlier_backups
@@ -88,7 +86,7 @@ async def prepare(client: HttpClient, store: Store, choices: BackupChoices) -> t
     """
     state = replace(_read_state(client, choices.pattern), number=1, writer_version=LATEST_METADATA_VERSION)
     earlier = EarlierBackups()
-    if not isinstance(store, FolderStore) or await store.exists():
+    if not await store.is_missing():
         numbers = await checkpoint_numbers(store)
         state = replace(state, number=max(numbers, default=0) + 1)
         earlier = await read_earlier_backups(store, numbers, state, takes_over=choices.takes_over)
@@ -106,15 +104,14 @@ async def copy_cluster(client: HttpClient, store: Store, choices: BackupChoices,
     """
     pattern = choices.pattern
     state, earlier = await prepare(client, store, choices)
-    if isinstance(store, FolderStore):
-        store.make_folder()
-    has_archived_files = isinstance(store, S3Store) and await _examine_bucket(store, earlier)
+    await store.make_folder()
+    has_archived_files = await _examine_store(store, earlier)
     run = _BackupRun(
         store,
         await _with_newest_schedules(client, store, state),
         earlier,
         may_be_archived=has_archived_files,
-        verifies=not isinstance(store, S3Store) if choices.verifies is None else choices.verifies,
+        verifies=not store.has_server if choices.verifies is None else choices.verifies,
     )
     await run.copy_records(client, wait_s)
     checkpoint = run.checkpoint(_transactional_ids(client) if run.waiting_jobs() else {})
@@ -138,8 +135,8 @@ async def copy_cluster(client: HttpClient, store: Store, choices: BackupChoices,
     return BackupResult(checkpoint, earlier.bases, run.progress.size_bytes, failures, run.lost_objects())
 
 
-async def _examine_bucket(store: S3Store, earlier: EarlierBackups) -> bool:
-    """Warn of what the bucket does to backups, even with --quiet. Return whether it has archived a needed file."""
+async def _examine_store(store: Store, earlier: EarlierBackups) -> bool:
+    """Warn of what a bucket does to backups, even with --quiet. Return whether it has archived a needed file."""
     if not await store.honours_conditions():
         click.echo(
             f"kraft: the server of {store.url} ignores conditional writes, so simultaneous backups to this URL "

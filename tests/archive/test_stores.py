@@ -10,7 +10,7 @@ import pytest
 
 from archive.folder_store import FolderStore
 from archive.opening import open_store
-from archive.store import DamagedFileError, MissingFileError, RetryLimits, StoreError
+from archive.store import DamagedFileError, LockedError, MissingFileError, RetryLimits, StoreError
 from archive.store_url import FolderUrl, S3Url, parse_store_url
 from tests.archive.stores import KEYS
 
@@ -62,6 +62,49 @@ async def test_only_its_owner_reads_a_created_file(tmp_path, monkeypatch, has_li
     store = FolderStore(str(tmp_path))
     assert [await store.create("checkpoints/1", data) for data in (b"verifiers", b"others")] == [True, False]
     assert (tmp_path / "checkpoints/1").stat().st_mode & 0o777 == 0o600
+
+
+async def test_a_working_store_passes_its_check_and_needs_no_preparation(store):
+    await store.make_folder()
+    assert await store.is_missing() is False
+    assert await store.honours_conditions("state/") is True
+
+
+async def test_a_folder_is_missing_until_it_is_made(tmp_path):
+    store = FolderStore(str(tmp_path / "new"))
+    assert await store.is_missing() is True
+    await store.make_folder()
+    assert await store.is_missing() is False
+
+
+def test_a_folders_lock_has_one_holder_until_its_block_ends(tmp_path):
+    first = FolderStore(str(tmp_path / "new"))
+    second = FolderStore(str(tmp_path / "new"))
+    with first.lock("state/a/lock", label="a"):
+        with pytest.raises(LockedError, match="a is locked"), second.lock("state/a/lock", label="a"):
+            pass
+        with second.lock("state/b/lock", label="b"):
+            pass
+    with second.lock("state/a/lock", label="a"):
+        pass
+
+
+def test_a_lock_that_cannot_be_written_names_what_it_protects(tmp_path):
+    (tmp_path / "state").touch()
+    store = FolderStore(str(tmp_path))
+    with pytest.raises(StoreError, match="cannot write to a: Not a directory"), store.lock("state/a/lock", label="a"):
+        pass
+
+
+def test_a_lock_leaves_the_errors_of_its_block_as_they_are(store):
+    with pytest.raises(BlockingIOError), store.lock("lock", label="a"):
+        raise BlockingIOError
+
+
+def test_the_url_of_a_key_keeps_a_buckets_options_and_a_folders_question_mark():
+    bucket = open_store(parse_store_url("s3://bucket/a?region=eu-1"), KEYS)
+    assert bucket.url_of("orders") == "s3://bucket/a/orders?region=eu-1"
+    assert FolderStore("/lake?").url_of("orders") == "/lake?/orders"
 
 
 async def test_a_vanished_folder_is_an_error_and_is_not_made_again(tmp_path):

@@ -26,20 +26,16 @@ file. No step depends on a lock, a clock, the topic's present records, or the fi
 """
 
 import contextlib
-import fcntl
 import re
 import secrets
 from collections.abc import Iterator, Mapping
 from operator import itemgetter
-from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from archive.folder_store import FolderStore
 from archive.frames import decode_frame, encode_frame
-from archive.s3_store import S3Store
-from archive.store import DamagedFileError, MissingFileError, Store, StoreError, TruncatedFileError
+from archive.store import DamagedFileError, LockedError, MissingFileError, Store, StoreError, TruncatedFileError
 from cli.backups.arguments import run_with_store
 from cli.records.consuming.topic_drain import Position
 from cli.terminal.failure import ExitCode, Failure
@@ -90,8 +86,7 @@ class ExportFolder:
     def __init__(self, store: Store, topic: str) -> None:
         if topic == STATE_FOLDER:
             raise Failure(f"topic {topic} can't be exported to a folder, because the state has that name")
-        address, mark, query = store.url.partition("?") if isinstance(store, S3Store) else (store.url, "", "")
-        self.url = f"{address}/{topic}{mark}{query}"
+        self.url = store.url_of(topic)
         self.state: ExportState | None = None
         """The newest state, or None if nothing was exported here."""
         self.topic = topic
@@ -108,21 +103,13 @@ class ExportFolder:
     @contextlib.contextmanager
     def locked(self) -> Iterator[None]:
         """Create the folder, and refuse a second run until the block or the process ends. A bucket has no lock."""
-        if not isinstance(self.store, FolderStore):
-            yield
-            return
-        path = Path(self.store.url, self._state_prefix, "lock")
-        with contextlib.ExitStack() as opened:
+        with contextlib.ExitStack() as held:
             try:
-                self.store.make_folder()
-                path.parent.mkdir(parents=True, exist_ok=True)
-                fcntl.flock(opened.enter_context(path.open("ab")), fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
+                held.enter_context(self.store.lock(f"{self._state_prefix}lock", label=self.url))
+            except LockedError:
                 raise self._other_run() from None
             except StoreError as error:
                 raise Failure(str(error)) from None
-            except OSError as error:
-                raise Failure(f"cannot write to {self.url}: {error.strerror}") from None
             yield
 
     def load(self) -> None:
@@ -142,7 +129,7 @@ class ExportFolder:
         try:
             yield
         except BaseException:
-            if self._staged and isinstance(self.store, FolderStore):  # a bucket that is away would delay the error
+            if self._staged and not self.store.has_server:  # a server that is away would delay the error
                 with contextlib.suppress(Failure):  # the next run deletes them
                     run_with_store(self.store.delete([self._state_prefix + staged for staged in self._staged]))
             raise
@@ -160,7 +147,7 @@ class ExportFolder:
 
     async def _load(self) -> None:
         store = self.store
-        if isinstance(store, S3Store) and not await store.honours_conditions(self._state_prefix):
+        if not await store.honours_conditions(self._state_prefix):
             raise Failure(
                 f"the server of {store.url} ignores conditional writes (If-None-Match), so records could be exported "
                 "twice: upgrade the server, or export to a folder"

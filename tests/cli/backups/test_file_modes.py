@@ -62,7 +62,7 @@ def test_the_warning_needs_a_file_that_others_can_reach(tmp_path, root_mode, fol
 
 async def test_tiered_storage_keeps_its_modes(tmp_path):
     store = open_store(parse_store_url(str(tmp_path / "tiers")))
-    store.make_folder()
+    await store.make_folder()
     await store.put("topics/records", b"x")
     await store.create("checkpoint", b"x")
     names = ("", "topics", "topics/records", "checkpoint")

@@ -10,13 +10,14 @@ from unittest.mock import Mock
 import pytest
 
 from archive import folder_store
+from archive import folder_store
 from archive.folder_store import FolderStore
 from archive.frames import encode_frame
 from archive.s3_store import S3Store
 from cli.main import run
 from cli.records.consuming import drained_group
 from cli.records.consuming.drained_group import DrainedGroup
-from cli.records.exporting import export, export_folder
+from cli.records.exporting import export
 from cli.records.exporting.export_folder import ExportFolder
 from tests.cli.exports.lakes import PROJECT, committed, interrupt, rows, trim, write
 from tests.real_syncs import RealSyncs
@@ -80,7 +81,7 @@ async def test_x1_duckdb_counts_each_offset_once_after_a_kill_at_any_step(site, 
 @pytest.mark.long
 async def test_x1_a_run_that_stalls_at_any_request_adds_nothing_twice(site, kraft, new_lake, monkeypatch):
     """Two later runs overtake it, so the number of its next state is free again. A reader takes their files away."""
-    monkeypatch.setattr(export_folder, "fcntl", Mock(LOCK_EX=0, LOCK_NB=0))  # as between two machines
+    monkeypatch.setattr(folder_store, "fcntl", Mock(LOCK_EX=0, LOCK_NB=0))  # as between two machines
     monkeypatch.setattr(DrainedGroup, "_try_lock", lambda _: True)  # as when the stalled run's lock has expired
     stores = PausedStores(monkeypatch)
     loop = asyncio.get_running_loop()

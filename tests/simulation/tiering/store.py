@@ -7,7 +7,7 @@ from contextvars import Context
 from random import Random
 from typing import Final
 
-from archive.store import StoreError, missing_file, truncated_file
+from archive.store import ListedFile, StoreError, missing_file, truncated_file
 from tests.simulation.harness.machines.virtual_loop import VirtualLoop
 
 QUICK_S: Final = (0.001, 0.02)
@@ -37,6 +37,8 @@ class RemoteFiles:
 
 class SimulatedStore:
     url = "simulated"
+    has_server = False
+    """So backups verify their earlier objects, as they do in a folder."""
 
     def __init__(self, loop: VirtualLoop, rng: Random) -> None:
         self.content = RemoteFiles()
@@ -70,6 +72,21 @@ class SimulatedStore:
             self.counts["unanswered"] += 1
             raise StoreError("the simulated store does not answer")
         await asyncio.sleep(delay_s + QUICK_S[0])  # sleeps: virtual time
+
+    async def is_missing(self) -> bool:
+        return False
+
+    async def make_folder(self) -> None:
+        pass
+
+    async def honours_conditions(self, _folder: str = "") -> bool:
+        return True
+
+    async def drop_from_cache(self, _key: str) -> None:
+        pass
+
+    async def archivable_files(self, _prefix: str) -> Sequence[ListedFile]:
+        return ()
 
     async def put(self, key: str, data: bytes) -> None:
         self.counts["puts"] += 1
