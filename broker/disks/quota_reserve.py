@@ -14,7 +14,7 @@ import errno
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from logstore.storage import Bytes, Storage
 
@@ -37,7 +37,10 @@ Result = TypeVar("Result")
 
 
 class QuotaReserve:
-    """The `Storage` of one log directory, with a reserve for a quota. Any thread may call the methods."""
+    """The `Storage` of one log directory, with a reserve for a quota. Any thread may call the methods.
+
+    It names every call of `Storage`, so whoever adds a call must decide here whether that call may use the reserve.
+    """
 
     def __init__(self, storage: Storage, path: str, *, reserved_bytes: int) -> None:
         self.is_quota_reached = False
@@ -54,10 +57,34 @@ class QuotaReserve:
         self._lock = threading.Lock()
         self._refilling = threading.Lock()
 
-    def __getattr__(self, name: str) -> Any:
-        method = getattr(self._storage, name)
-        setattr(self, name, method)  # so that later calls cost nothing extra
-        return method
+        # The calls that never use the reserve are the storage's own methods, so they cost nothing extra.
+        # These take no space.
+        self.open_read_only = storage.open_read_only
+        self.open_durable = storage.open_durable
+        self.overwrites_in_place = storage.overwrites_in_place
+        self.close = storage.close
+        self.pread = storage.pread
+        self.read_uncached = storage.read_uncached
+        self.read_ahead = storage.read_ahead
+        self.is_cached = storage.is_cached
+        self.drop_clean_pages = storage.drop_clean_pages
+        self.status = storage.status
+        self.list_directory = storage.list_directory
+        self.total_bytes = storage.total_bytes
+        self.lacks_inodes = storage.lacks_inodes
+        # These free space.
+        self.punch_hole = storage.punch_hole
+        self.free_preallocated = storage.free_preallocated
+        self.unlink = storage.unlink
+        self.remove_directory = storage.remove_directory
+        # A sync is never repeated (S19).
+        self.start_writeback = storage.start_writeback
+        self.fdatasync = storage.fdatasync
+        self.fsync = storage.fsync
+        self.fsync_directory = storage.fsync_directory
+        # Only the reserve itself allocates, and the lock is taken before the first piece.
+        self.allocate = storage.allocate
+        self.lock = storage.lock
 
     # ---- the reserve
 
@@ -126,6 +153,16 @@ class QuotaReserve:
         if not self.is_quota_reached:
             self._give_up_piece(self._given_up_count)
 
+    def release_quota_reserve(self) -> None:
+        """Give up all pieces if the disk is really filling. Raises OSError."""
+        if not self._pieces and not self.is_quota_reached:
+            return
+        if self._is_filling(self._storage.free_bytes(self._path)):
+            self._give_up_all()
+
+    def _is_filling(self, reported_bytes: int) -> bool:
+        return reported_bytes < HELD_DOWN_TO * self._reserved_bytes
+
     def _give_up_all(self) -> None:
         with self._lock:
             self.is_quota_reached = False
@@ -138,13 +175,13 @@ class QuotaReserve:
             self._is_possible = False
             self._give_up_all()
 
-    # ---- the calls that may lack space
+    # ---- the free space
 
     def free_bytes(self, path: str) -> int:
+        """Return the free space, and change nothing. Pieces that `release_quota_reserve` would free count as free."""
         free_bytes = self._storage.free_bytes(path)
-        if free_bytes < HELD_DOWN_TO * self._reserved_bytes and (self._pieces or self.is_quota_reached):
-            self._give_up_all()
-            return self._storage.free_bytes(path)
+        if self._is_filling(free_bytes):
+            return free_bytes + len(self._pieces) * self._piece_bytes
         if self.is_quota_reached:
             # The last piece that was given up may be nearly unused.
             return min(len(self._pieces) + 1, PIECES_COUNT) * self._piece_bytes - 1
@@ -160,6 +197,8 @@ class QuotaReserve:
         except OSError as error:
             return error.errno not in OVER_QUOTA
         return True
+
+    # ---- the calls that may lack space
 
     def pwrite(self, handle: int, data: Bytes, position: int, /) -> int:
         given_up_count = self._given_up_count

@@ -8,6 +8,7 @@ import pytest
 
 from broker.disks.quota_reserve import QuotaReserve
 from logstore.log_config import LogConfig
+from logstore.storage import Storage
 from tests.logstore.harness.cleaning_harness import COMPACT, append_keyed, clean, commit, read_keyed
 from tests.logstore.harness.owner import TOPIC_ID, Owner, append
 from tests.logstore.harness.simulated_storage import SimulatedStorage
@@ -23,9 +24,17 @@ class QuotaStorage(SimulatedStorage):
     def __init__(self, quota_bytes):
         super().__init__(capacity_bytes=quota_bytes)
         self._allocated = {}
+        self.reports_quota = False
+        """Makes it a small disk that is really filling."""
 
     def free_bytes(self, path):
-        return 1 << 40 if path else super().free_bytes(path) - sum(self._allocated.values())
+        if path and not self.reports_quota:
+            return 1 << 40
+        return super().free_bytes(path) - self.allocated_bytes
+
+    @property
+    def allocated_bytes(self):
+        return sum(self._allocated.values())
 
     def _need(self, size_bytes):
         if self.free_bytes("") < size_bytes:
@@ -87,12 +96,45 @@ def test_s19_a_quota_refuses_records_while_the_metadata_has_space_and_a_deletion
     assert (owner.directory.shortage(), reserve.is_quota_reached) == (None, False)
 
 
-def test_s19_the_reserve_for_a_quota_is_given_up_on_a_disk_that_really_fills(monkeypatch):
+def test_the_reserve_names_every_call_of_a_storage_and_passes_on_no_other():
     disk, reserve, _ = with_reserve(80_000)
-    assert disk.free_bytes("") <= 40_000
-    monkeypatch.setattr(disk, "free_bytes", lambda _, real=disk.free_bytes: real(""))
-    assert reserve.free_bytes("data") > 79_000
+    calls = {name for name in vars(Storage) if not name.startswith("_")}
+    assert calls - set(dir(reserve)) == set()
+    assert (hasattr(disk, "fail"), hasattr(reserve, "fail")) == (True, False)
+
+
+def test_s19_asking_for_free_bytes_releases_nothing_and_counts_the_reserve_of_a_filling_disk():
+    disk, reserve, owner = with_reserve(80_000)
+    disk.reports_quota = True
+    assert 79_000 < reserve.free_bytes("data") <= 80_000
+    assert 79_000 < owner.directory.free_bytes <= 80_000
+    assert disk.allocated_bytes == RESERVED_BYTES
+
+
+def test_s19_an_idle_disk_that_really_fills_releases_the_reserve_for_a_quota_at_its_next_check():
+    disk, reserve, owner = with_reserve(80_000)
+    assert owner.directory.shortage() is None
+    assert disk.allocated_bytes == RESERVED_BYTES
+    disk.reports_quota = True
+    assert owner.directory.shortage() is None
+    assert disk.allocated_bytes == 0
     assert not reserve.is_refill_due()
+
+
+def test_l12_records_that_really_fill_a_disk_leave_its_reserve_free_for_the_metadata():
+    disk, reserve, owner = with_reserve(80_000)
+    disk.reports_quota = True
+    assert "log.dir.reserved.bytes" in fill(owner, owner.log()).message
+    assert (disk.allocated_bytes, reserve.is_quota_reached) == (0, False)
+    assert disk.free_bytes("") == pytest.approx(RESERVED_BYTES, abs=1000)
+
+
+def test_s19_a_disk_that_really_fills_is_no_longer_reported_as_a_used_up_quota():
+    disk, reserve, owner = with_reserve(RESERVED_BYTES // 10)
+    assert (disk.allocated_bytes, reserve.is_quota_reached) == (0, True)
+    disk.reports_quota = True
+    assert owner.directory.shortage() is not None
+    assert reserve.is_quota_reached is False
 
 
 def test_s19_a_start_without_space_does_not_keep_a_file_system_without_fallocate_full(monkeypatch):

@@ -471,6 +471,9 @@ class SimulatedStorage:
         del size_bytes
         return True
 
+    def release_quota_reserve(self) -> None:
+        pass
+
     def lacks_inodes(self, path: str) -> bool:
         return False
 
