@@ -33,7 +33,7 @@ _HEAD: Final = struct.Struct(">Ii")
 _ENTRY: Final = struct.Struct(">5q")
 
 
-class Stretch(NamedTuple):
+class TimeStretch(NamedTuple):
     """The committed offsets from `first_offset` up to `end_offset`. Without records, no time lies in its bounds."""
 
     first_offset: int
@@ -42,8 +42,8 @@ class Stretch(NamedTuple):
     highest_ms: int
     size_bytes: int
 
-    def joined(self, following: Stretch) -> Stretch:
-        return Stretch(
+    def joined(self, following: TimeStretch) -> TimeStretch:
+        return TimeStretch(
             first_offset=self.first_offset,
             end_offset=following.end_offset,
             lowest_ms=min(self.lowest_ms, following.lowest_ms),
@@ -60,17 +60,17 @@ class TimeStretches:
         self._log = log
         self._path = f"{log.folder}/{TIME_STRETCHES_FILE}"
         self._generation = log.generation
-        self._stretches: list[Stretch] = []
+        self._stretches: list[TimeStretch] = []
         self._learned_bytes = 0
         with suppress(OSError, RefusedError, struct.error):
             self._stretches = [stretch for stretch in self._read() if stretch.end_offset > start_offset]
 
-    def _read(self) -> list[Stretch]:
+    def _read(self) -> list[TimeStretch]:
         data = read_whole_file(self._log.disk.storage, self._path)
         crc, leader_epoch = _HEAD.unpack_from(data)
         if crc != zlib.crc32(data[4:]):
             return []
-        stretches = list(map(Stretch._make, _ENTRY.iter_unpack(data[_HEAD.size :])))
+        stretches = list(map(TimeStretch._make, _ENTRY.iter_unpack(data[_HEAD.size :])))
         last_offset = stretches[-1].end_offset - 1
         is_uploaded = last_offset < self._log.log_start_offset
         is_same_log = last_offset < self._log.high_watermark and self._epoch_at(last_offset) == leader_epoch
@@ -80,12 +80,12 @@ class TimeStretches:
         epoch = self._log.leader_epochs.epoch_for(offset)
         return -1 if epoch is None else epoch
 
-    def at_or_after(self, offset: int) -> Stretch | None:
+    def at_or_after(self, offset: int) -> TimeStretch | None:
         """Return the stretch that has `offset`, or else the next stretch, or None if there is neither."""
         index = bisect_right(self._stretches, offset, key=lambda stretch: stretch.end_offset)
         return self._stretches[index] if index < len(self._stretches) else None
 
-    def add(self, stretch: Stretch) -> None:
+    def add(self, stretch: TimeStretch) -> None:
         """Remember a stretch that overlaps no known one."""
         self._learned_bytes += stretch.size_bytes
         index = bisect_right(self._stretches, stretch.first_offset, key=lambda known: known.end_offset)
@@ -126,6 +126,6 @@ class TimeStretches:
         self._stretches = joined[-STRETCHES_MAX:]
 
 
-def _may_join(stretch: Stretch, following: Stretch, size_bytes_max: int) -> bool:
+def _may_join(stretch: TimeStretch, following: TimeStretch, size_bytes_max: int) -> bool:
     is_adjacent = stretch.end_offset == following.first_offset
     return is_adjacent and stretch.size_bytes < size_bytes_max

@@ -13,7 +13,7 @@ from broker.calls.messages import BrokerCall
 from broker.node_context import NodeContext
 from broker.replication.replica import Replica
 from logstore.log_answers import DamagedRangeError, OffsetOutOfRangeError
-from logstore.time_stretches import Stretch, TimeStretches
+from logstore.time_stretches import TimeStretch, TimeStretches
 from metadata.integers import MAX_INT64
 from runtime.background.client_threads import in_thread
 from wire.errors import ErrorCode, RefusedError
@@ -116,7 +116,7 @@ class Scan:
             self._pass(batch, is_wanted=is_wanted)
         self.offset = max(self.offset, min(fetched.slice.next_offset, end_offset))
 
-    def _pass(self, stretch: Stretch, *, is_wanted: bool) -> None:
+    def _pass(self, stretch: TimeStretch, *, is_wanted: bool) -> None:
         if is_wanted:
             self.span = range(self.offset if self.span is None else self.span.start, stretch.end_offset)
             self._passed_bytes = 0
@@ -125,12 +125,12 @@ class Scan:
         self.offset = stretch.end_offset
 
 
-def _unknown(first_offset: int, end_offset: int, size_bytes: int) -> Stretch:
+def _unknown(first_offset: int, end_offset: int, size_bytes: int) -> TimeStretch:
     """Return a stretch whose records can't be read, and so may be of any time."""
-    return Stretch(first_offset, end_offset, -MAX_INT64, MAX_INT64, size_bytes)
+    return TimeStretch(first_offset, end_offset, -MAX_INT64, MAX_INT64, size_bytes)
 
 
-def _judge(data: bytes | memoryview, wanted: TimeRange) -> list[tuple[Stretch, bool]]:
+def _judge(data: bytes | memoryview, wanted: TimeRange) -> list[tuple[TimeStretch, bool]]:
     """Return each batch as a stretch, and whether it has a record of the range."""
     since_ms, until_ms = wanted
     judged = []
@@ -142,7 +142,7 @@ def _judge(data: bytes | memoryview, wanted: TimeRange) -> list[tuple[Stretch, b
             continue
         lowest_ms = min(times, default=MAX_INT64)
         highest_ms = max(times, default=-1)
-        stretch = Stretch(batch.base_offset, batch.next_offset, lowest_ms, highest_ms, batch.size_bytes)
+        stretch = TimeStretch(batch.base_offset, batch.next_offset, lowest_ms, highest_ms, batch.size_bytes)
         overlaps = lowest_ms < until_ms and highest_ms >= since_ms
         judged.append((stretch, overlaps and any(since_ms <= time_ms < until_ms for time_ms in times)))
     return judged

@@ -172,7 +172,7 @@ class ExportStretch(ExportSchedules, frozen=True):
     end_offset: int
 
 
-class Stretch(Struct, frozen=True, array_like=True):
+class ScheduleStretch(Struct, frozen=True, array_like=True):
     """Some offsets of a coordinator's log, with the number of pending schedules there and the sum of their offsets."""
 
     start_offset: int
@@ -181,16 +181,16 @@ class Stretch(Struct, frozen=True, array_like=True):
     offsets_sum: int
 
 
-class Stretches(Struct, frozen=True):
+class ScheduleStretches(Struct, frozen=True):
     """Where a coordinator's pending schedules were at one moment (`stretches.py`)."""
 
     coordinator_id: UUID
     """A random id of the coordinator. Another coordinator may have other records at the same offsets, after a loss."""
     end_offset: int
-    stretches: list[Stretch]
+    stretches: list[ScheduleStretch]
 
 
-class ListStretches(BrokerCall[Stretches], frozen=True):
+class ListStretches(BrokerCall[ScheduleStretches], frozen=True):
     """Asks a coordinator for its stretches."""
 
     shard: int

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from typing import Final
 
-from broker.schedules.calls import Stretch
+from broker.schedules.calls import ScheduleStretch
 
 CELL_OFFSETS: Final = 4_096
 """The offsets are counted in cells of this size, and a stretch consists of whole cells."""
@@ -45,7 +45,7 @@ class OffsetCensus:
             del self.cells[number]
 
 
-def stretches_of(cells: Sequence[Cell], end_offset: int) -> Iterator[Stretch]:
+def stretches_of(cells: Sequence[Cell], end_offset: int) -> Iterator[ScheduleStretch]:
     """Yield stretches that cover these sorted cells, in order.
 
     The log is halved at powers of two until each part is small enough. So a change moves no border that is far from it,
@@ -59,7 +59,7 @@ def stretches_of(cells: Sequence[Cell], end_offset: int) -> Iterator[Stretch]:
         highest = cells[end - 1][0]
         if lowest == highest or counts[end] - counts[first] <= STRETCH_SCHEDULES_MAX:
             offsets = lowest * CELL_OFFSETS, min((highest + 1) * CELL_OFFSETS, end_offset)
-            yield Stretch(*offsets, counts[end] - counts[first], sum(cell[2] for cell in cells[first:end]))
+            yield ScheduleStretch(*offsets, counts[end] - counts[first], sum(cell[2] for cell in cells[first:end]))
         else:
             low_bits = (lowest ^ highest).bit_length() - 1
             middle = bisect_left(cells, (highest >> low_bits << low_bits,), first, end)

@@ -27,7 +27,7 @@ from broker.schedules.calls import (
     ListStretches,
     ListTaskSchedules,
     Pending,
-    Stretches,
+    ScheduleStretches,
     TopicSchedules,
 )
 from broker.schedules.local_times import by_own_rules
@@ -121,11 +121,11 @@ def future_run_findings(shards: Iterable[ScheduleShard]) -> Iterator[Finding]:
         )
 
 
-async def stretches(shard: ScheduleShard, _: ListStretches) -> Stretches:
+async def stretches(shard: ScheduleShard, _: ListStretches) -> ScheduleStretches:
     await shard.confirm()
     cells = sorted(shard.core.census.cells.values())
     end_offset = shard.core.census.end_offset
-    return Stretches(shard.coordinator_id, end_offset, await Pace().collect(stretches_of(cells, end_offset)))
+    return ScheduleStretches(shard.coordinator_id, end_offset, await Pace().collect(stretches_of(cells, end_offset)))
 
 
 async def export(shard: ScheduleShard, call: ExportSchedules) -> ScheduleExport:

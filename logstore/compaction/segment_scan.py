@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from logstore.segments.batch_walk import BrokenBatchError, scan_batches
-from logstore.segments.gaps import LogGap, Stretch, gap_at
+from logstore.segments.gaps import LogGap, SegmentStretch, gap_at
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
@@ -70,5 +70,5 @@ class SegmentScan:
     def _gap_at(self, position: int) -> LogGap:
         file = self._file
         holes = self._segment.may_have_holes
-        rest = Stretch(file.base_offset, position, file.size_bytes, self._next_offset, file.next_offset, holes)
+        rest = SegmentStretch(file.base_offset, position, file.size_bytes, self._next_offset, file.next_offset, holes)
         return gap_at(self._read_at, rest)

@@ -15,7 +15,7 @@ from logstore.log.epoch_repair import repair_epochs
 from logstore.log.log_mark import LogMark
 from logstore.repair.patch import first_segment_ending_after
 from logstore.segments.batch_walk import BrokenBatchError, scan_batches
-from logstore.segments.gaps import LogGap, Stretch, gap_at
+from logstore.segments.gaps import LogGap, SegmentStretch, gap_at
 from wire.errors import RefusedError
 from wire.record_batch import HEADER_BYTES
 
@@ -73,7 +73,7 @@ def plan_scan(log: PartitionLog, offset: int, end_offset: int, rest: Callable[[]
             start = max(start, _Boundary(gap.end_position, gap.next_offset))
         else:
             end = min(end, _Boundary(gap.position, gap.offset))
-    stretch = Stretch(
+    stretch = SegmentStretch(
         segment.base_offset,
         position=start.position,
         end_position=end.position,
@@ -92,7 +92,7 @@ class Scan:
     """
 
     def __init__(
-        self, log: PartitionLog, segment: Segment, stretch: Stretch, end_offset: int, rest: Callable[[], object]
+        self, log: PartitionLog, segment: Segment, stretch: SegmentStretch, end_offset: int, rest: Callable[[], object]
     ) -> None:
         self.offset = stretch.offset
         """The offset below which all batches were checked."""

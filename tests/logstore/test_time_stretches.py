@@ -2,7 +2,7 @@
 
 import pytest
 
-from logstore.time_stretches import STRETCH_BYTES, Stretch, TimeStretches
+from logstore.time_stretches import STRETCH_BYTES, TimeStretch, TimeStretches
 from tests.logstore.harness.owner import Owner, append
 from tests.logstore.harness.simulated_storage import SimulatedStorage
 
@@ -16,7 +16,7 @@ def test_s4_times_of_truncated_records_do_not_return_when_their_offsets_have_lef
     owner.settle()
     log.advance_high_watermark(4)
     known = TimeStretches(log, 0)
-    known.add(stretch := Stretch(0, 4, lowest_ms=1, highest_ms=2, size_bytes=STRETCH_BYTES))
+    known.add(stretch := TimeStretch(0, 4, lowest_ms=1, highest_ms=2, size_bytes=STRETCH_BYTES))
     known.store()
     assert TimeStretches(log, 0).at_or_after(0) == stretch
     if is_emptied:

@@ -19,7 +19,7 @@ from cli.backups.arguments import open_store, store_url
 from cli.records.consuming.drained_group import DrainedGroup
 from cli.records.consuming.reading import Reading
 from cli.records.consuming.topic_drain import Position, TopicDrain, first_added_after, report_lacks
-from cli.records.exporting.export_files import FileFormat, Stretch, size_of
+from cli.records.exporting.export_files import FileFormat, FormattedStretch, size_of
 from cli.records.exporting.export_folder import ExportFolder, ExportState, file_name
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import count
@@ -182,7 +182,7 @@ class _TopicExport:
 
     def _export_partition(self, partition: int) -> int:
         """Stage or save all records of a partition, and return their number."""
-        stretch: Stretch | None = None
+        stretch: FormattedStretch | None = None
         stretch_bytes = records_count = 0
         for records in self.drain.read(partition):
             stretch = stretch or self._files.new_stretch()
@@ -201,7 +201,7 @@ class _TopicExport:
             self._save()
         return records_count
 
-    def _stage(self, partition: int, stretch: Stretch) -> None:
+    def _stage(self, partition: int, stretch: FormattedStretch) -> None:
         for file in stretch.finish():
             name = file_name(self._state.topic_id, partition, file.first_offset, self._extension)
             self._folder.stage(name, file.content)

@@ -17,7 +17,7 @@ class File(NamedTuple):
     content: memoryview
 
 
-class Stretch(Protocol):
+class FormattedStretch(Protocol):
     """Records that follow each other in one partition, on their way into files."""
 
     def add(self, records: ConsumedRecords) -> None: ...
@@ -30,7 +30,7 @@ class Stretch(Protocol):
 class TopicFiles(Protocol):
     """Formats the files of one topic's folder."""
 
-    def new_stretch(self) -> Stretch: ...
+    def new_stretch(self) -> FormattedStretch: ...
 
     def end_step(self) -> bytes:
         """Stage what the step's files need beside them, and return what the folder keeps as `ExportState.columns`."""
@@ -49,7 +49,7 @@ class PrintedFiles:
     def __init__(self, new_printer: Callable[[BinaryIO], Printer]) -> None:
         self._new_printer = new_printer
 
-    def new_stretch(self) -> Stretch:
+    def new_stretch(self) -> FormattedStretch:
         return PrintedStretch(self._new_printer)
 
     def end_step(self) -> bytes:
