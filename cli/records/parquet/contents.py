@@ -95,7 +95,7 @@ class ContentColumns:
     def new_decoders(self, topic: str, contents: Contents, headers: Sequence[Headers]) -> dict[int, Decoder]:
         """Return the decoder of each key or value whose schema the table does not have yet, by its index."""
         groups = self._groups([topic] * len(contents), contents, headers)
-        self._has_text |= _WITHOUT_SCHEMA in groups
+        self._has_text |= None in groups
         return {
             index: decoder
             for decoder, group in groups.items()
@@ -156,15 +156,15 @@ class ContentColumns:
                 for at, rest in decoded.rests.items():
                     rests[indexes[at]] = rest
                 kept: Sequence[int] = [indexes[at] for at in errors]
-            elif decoder == _WITHOUT_SCHEMA and takes_text:
+            elif decoder is None and takes_text:
                 array, others = _texts(group.contents)
                 texts.append((indexes, array))
                 kept = [indexes[at] for at in others]
                 if self._known:  # so that an import, which encodes the others, writes these as they are
-                    converted.errors |= dict.fromkeys(indexes, decoder)
+                    converted.errors |= dict.fromkeys(indexes, _WITHOUT_SCHEMA)
                     kept = indexes
             else:
-                converted.errors |= dict.fromkeys(indexes, decoder)
+                converted.errors |= dict.fromkeys(indexes, _WITHOUT_SCHEMA if decoder is None else decoder)
                 kept = indexes
             for index in kept:
                 raws[index] = contents[index]
@@ -202,8 +202,11 @@ class ContentColumns:
 
     def _groups(
         self, topics: Sequence[str], contents: Contents, headers: Sequence[Headers]
-    ) -> dict[Decoder | str, _Group]:
-        """Group the keys or values that are not null by their decoder, or by the reason why they have none."""
+    ) -> dict[Decoder | str | None, _Group]:
+        """Group the keys or values that are not null by their decoder, or by the reason why their schema has none.
+
+        Those that name no schema are the group None.
+        """
         indexes: Sequence[int] = range(len(contents))
         present: Any = contents
         if None in contents:
@@ -214,23 +217,23 @@ class ContentColumns:
         # The usual cases need no step for each record: none has a schema, or all have the same one.
         if len(set(topics)) == 1 and self._header not in map(itemgetter(0), chain.from_iterable(headers)):
             if 0 not in map(_first_byte_of, filter(None, present)):
-                return {_WITHOUT_SCHEMA: _Group(indexes, present)}
+                return {None: _Group(indexes, present)}
             if len(set(map(_prefix_of, present))) == 1:
                 lengths = list(map(len, present))
                 sample = present[lengths.index(NUMBER_BYTES) if NUMBER_BYTES in lengths else 0]  # it may be a number
                 decoder, _ = self._find(topics[0], sample, ())
                 if isinstance(decoder, Decoder) and decoder.schema_type != "PROTOBUF":
                     return {decoder: _Group(indexes, present, PREFIX_BYTES)}
-        members: dict[Decoder | str, dict[int, bytes]] = {}
+        members: dict[Decoder | str | None, dict[int, bytes]] = {}
         for index, content in zip(indexes, present, strict=True):
             decoder, payload = self._find(topics[index], content, headers[index])
             members.setdefault(decoder, {})[index] = payload
         return {decoder: _Group(list(some), list(some.values())) for decoder, some in members.items()}
 
-    def _find(self, topic: str, content: bytes, headers: Headers) -> tuple[Decoder | str, bytes]:
+    def _find(self, topic: str, content: bytes, headers: Headers) -> tuple[Decoder | str | None, bytes]:
         frame = frame_of(content, headers, is_key=self._part == "key")
         if frame is None:
-            return _WITHOUT_SCHEMA, content
+            return None, content
         return self._decoders.find(topic, self._part, frame), frame.payload
 
 
