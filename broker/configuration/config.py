@@ -65,12 +65,14 @@ def load_config(
             settings[setting.key] = _without_unit(setting, unmet)
     settings = with_valid_values(adapt_kafka_defaults(settings, warnings), unmet)
     values, topic_defaults = _parse(settings)
+    split_warnings: list[str] = []
     if file is not None and any("," in path for path in values.get("log_directories", ())):
         from broker.configuration.split_paths import directories_in_use  # noqa: PLC0415 - few paths have a comma
 
         values["log_directories"] = directories_in_use(
-            values["log_directories"], values.get("node_directory"), Path(file).absolute(), warnings
+            values["log_directories"], values.get("node_directory"), Path(file).absolute(), split_warnings
         )
+        warnings += split_warnings
     config = assemble(values, topic_defaults, settings, warnings)
     hidden = {name for name, key in KEYS.items() if key.kind == HIDDEN}
     stated = {key: setting.value for key, setting in settings.items() if not (is_secret(key) or key in hidden)}
@@ -83,6 +85,7 @@ def load_config(
         jaas=tuple(jaas),
         unmet_prohibitions=tuple(dict.fromkeys(unmet)),
         start_refusals=tuple(dict.fromkeys(refusals)),
+        split_warnings=tuple(split_warnings),
     )
     return config, warnings
 

@@ -12,7 +12,7 @@ from typing import Final
 from broker.configuration.config_values import ConfigError, split_list
 from broker.configuration.meta_properties import META_PROPERTIES, read_meta_properties
 
-SPLIT_WARNING: Final = "an earlier release has split log.dirs at a comma in its path"
+_SPLIT_TEXT: Final = "an earlier release has split log.dirs at a comma in its path"
 
 
 def directories_in_use(paths: Sequence[str], node_directory: str | None, file: Path, warnings: list[str]) -> list[str]:
@@ -35,14 +35,14 @@ def directories_in_use(paths: Sequence[str], node_directory: str | None, file: P
         own = [str(part) for part in parts.get(path, ()) if _owner(part) == owner]
         if 0 < len(own) < len(split_list(path)):
             raise ConfigError(
-                f"{SPLIT_WARNING}, and of its folders only {' and '.join(own)} was found. Give the project its former "
+                f"{_SPLIT_TEXT}, and of its folders only {' and '.join(own)} was found. Give the project its former "
                 f"path again, or list all folders with partitions under log.dirs in {file}, relative to that file"
             )
         used += own or [path]
     if used != list(paths):
         stated = ",".join(os.path.relpath(path, file.parent) if "," in path else path for path in used)
         warnings.append(
-            f"{SPLIT_WARNING}, so the partitions are in {' and '.join(used)}. Keep these folders, and write "
+            f"{_SPLIT_TEXT}, so the partitions are in {' and '.join(used)}. Keep these folders, and write "
             f"log.dirs={stated} into {file} before you move or rename the project"
         )
     return used

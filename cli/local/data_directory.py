@@ -325,13 +325,12 @@ def split_directories(cluster: LocalCluster) -> Iterator[tuple[str, list[Path]]]
     if "," not in str(cluster.directory):
         return
     from broker.configuration.config import load_config  # noqa: PLC0415 - slow to import
-    from broker.configuration.split_paths import SPLIT_WARNING  # noqa: PLC0415 - the same
 
     for node in cluster.nodes:
         with suppress(ConfigError):  # the node reports it when it starts
-            config, warnings = load_config(node.config_file, {}, ())
+            config, _ = load_config(node.config_file, {}, ())
             outside = [path for path in config.log_directories if not path.is_relative_to(cluster.directory)]
-            yield from ((warning, outside) for warning in warnings if warning.startswith(SPLIT_WARNING))
+            yield from ((warning, outside) for warning in config.split_warnings)
 
 
 def create_directory(directory: Path) -> bool:
