@@ -132,7 +132,6 @@ def reserve_large_read(request: web.Request, size_bytes: int) -> None:
 
 
 def overloaded(state: str = "is overloaded") -> ApiError:
-    # The client of the previous release reads this message up to its colon.
     return ApiError(
         429,
         THROTTLED,
