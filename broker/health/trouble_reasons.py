@@ -91,16 +91,7 @@ def worded_findings(troubles: ClusterTroubles, view: NodeView) -> list[Finding]:
         for reported in troubles.findings or ()
         if reported.broker_id != view.node_id and reported.condition in CONDITIONS
     )
-    # Nodes of the previous release send these two as fields.
-    of_fields = (
-        *(unserved_reason(report) for report in troubles.unserved or () if report.broker_id != view.node_id),
-        *(
-            set_aside_notice(report, is_in_kubernetes=view.is_in_kubernetes)
-            for report in troubles.set_aside
-            if report.broker_id != view.node_id
-        ),
-    )
-    return list(dict.fromkeys((*view.findings, *others, *of_fields)))
+    return list(dict.fromkeys((*view.findings, *others)))
 
 
 def trouble_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
