@@ -112,13 +112,9 @@ class Elections(PinnedSyncObj):
         return self.election_timeout_s() if self.is_voter else OBSERVER_TIMEOUT_S
 
     def on_deaths(self, dead_ids: Collection[int]) -> None:
-        """If the leader is among `dead_ids`, give it up and campaign without waiting for the election timeout.
-
-        This does nothing before the voters are in the log, because until then observers of 0.14.0 may fetch the log
-        from voters, which relies on the leader's lease.
-        """
+        """If the leader is among `dead_ids`, give it up and campaign without waiting for the election timeout."""
         leader = self.leader
-        if leader is None or leader.id not in dead_ids or not self.voter_sets.applied.is_logged:
+        if leader is None or leader.id not in dead_ids:
             return
         self.leader = None
         if self.is_voter and not self._has_won_pre_vote:

@@ -98,8 +98,7 @@ class Channel(IntEnum):
     """The part of a node that handles a request."""
 
     NODE = 0  # the handler on the node's loop (admin forwarding, heartbeats, registration)
-    METADATA_LOG = 1  # not served; an observer of 0.14.0 asks here until a leader sends it entries
-    FORMATION = 2  # a voter that is not formatted yet
+    FORMATION = 2  # a voter that is not formatted yet; earlier releases have used 1 for another part
 
 
 class ReplyKind(IntEnum):

@@ -437,13 +437,3 @@ def test_links_that_reject_again_and_again_depose_each_leader_once_at_most(is_mu
                 cluster.reject(node_id, leader, for_s=0.15, is_mutual=is_mutual)
             cluster.run(0.6)
         assert 1 <= cluster.core(cluster.leader()).term - term <= 3
-
-
-def test_a_sign_of_death_counts_only_once_the_voters_are_in_the_log():
-    with simulated(3) as cluster:
-        leader = cluster.leader()
-        cluster.run(0.2)
-        for node_id in others(cluster, leader):
-            cluster.reject(node_id, leader, for_s=0.15, is_mutual=True)
-        cluster.run(1.0)
-        assert list(cluster.leaders.values()) == [leader]
