@@ -4,10 +4,7 @@ from typing import Final, TypedDict
 
 import click
 
-from cli.changes.questions import (
-    confirm_changes,
-    confirm_loss,
-)
+from cli.changes.questions import confirm_changes, confirm_loss
 from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current

@@ -308,7 +308,7 @@ def _describe(
     _name_stuck(invocation, offsets)
     for failure in dict.fromkeys(row["copy_failure"] for row in queues if row["copy_failure"]):
         invocation.notice(f"Dead letters are waiting: {failure}")
-    # These are the partitions in the responses' `unanswered`, but the rows also show them for a node of release 0.14.0.
+    # These are the partitions in the responses' `unanswered`.
     unanswered = [name_of(row) for row in offsets if row["log_end_offset"] is None]
     unanswered += [name_of(row) for row in queues if row["start_offset"] is not None and row["lag"] is None]
     check_complete(unanswered)

@@ -13,7 +13,6 @@ import click
 from cli.terminal.rendering import count
 from kraft_log.api_types import AclData, NewAcl
 from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
-from metadata.access.rule_flaws import acl_flaw, never_applies
 
 OPERATIONS: Final[Mapping[str, Sequence[str]]] = {
     "TOPIC": ("read", "write", "create", "describe", "delete", "alter", "describe-configs", "alter-configs"),
@@ -96,11 +95,8 @@ def unmatched_problem(acls: Iterable[AclData]) -> str | None:
 
 
 def why_unmatched(acl: AclData) -> str | None:
-    """Return why a stored ACL can never apply, or None if it can.
-
-    `kraft doctor` must tell that before an upgrade too, when the nodes do not say it themselves.
-    """
-    return acl.get("never_applies") or never_applies(acl_flaw(stored_acl(acl)))
+    """Return why a stored ACL can never apply, or None if it can."""
+    return acl.get("never_applies")
 
 
 def stored_acl(acl: AclData | NewAcl) -> Acl:

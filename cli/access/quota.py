@@ -18,8 +18,6 @@ from cli.terminal.rendering import Column, Columns, count, print_rows, size
 from kraft_log.api_types import AlteredQuotas, QuotaData, QuotaEntityData
 from kraft_log.core.protocol.calls import Call
 from kraft_log.core.requests.session import CALLS
-from metadata.access.client_quotas import QuotaEntity
-from metadata.access.rule_flaws import never_applies, quota_flaw
 
 COMMANDS: Final = {
     "set": ("cli.access.quota:set_quota", "Limit a user, an application or an address."),
@@ -234,7 +232,7 @@ COLUMNS: Final[Columns[QuotaData]] = (
     Column("PARTITIONS", _limit("controller_mutation_rate", lambda value: f"{value:g}/s"), spare=1),
     Column("CONNECTIONS", _limit("connection_creation_rate", lambda value: f"{value:g}/s"), spare=1),
 )
-MARK: Final[Column[QuotaData]] = Column("NOTE", lambda row: "unmatched" if _why_unmatched(row) else "")
+MARK: Final[Column[QuotaData]] = Column("NOTE", lambda row: "unmatched" if row.get("never_applies") else "")
 UNMATCHED_ADVICE: Final = "set what was meant, and then remove them with kraft quota delete"
 
 
@@ -254,13 +252,8 @@ def list_quotas() -> None:
 
 def unmatched_quotas_problem(quotas: Iterable[QuotaData]) -> str | None:
     """Say how many of the quotas can never apply, and why the first one can't. Return None if all can."""
-    reasons = [reason for row in quotas if (reason := _why_unmatched(row))]
+    reasons = [reason for row in quotas if (reason := row.get("never_applies"))]
     return f"{count(len(reasons), 'quota')} can never apply ({reasons[0]})" if reasons else None
-
-
-def _why_unmatched(row: QuotaData) -> str | None:
-    """Return why a stored quota can never apply, or None if it can."""
-    return never_applies(quota_flaw(QuotaEntity(**row["entity"])))
 
 
 def _read(http: HttpClient) -> list[QuotaData]:

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from archive.checkpoints import SCHEDULE_FILES, SCHEDULES, SCHEMAS, Checkpoint, TopicCopy, decode_checkpoint
 from cli.backups.workers import ATTEMPT_S
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.terminal.failure import Failure
 
 
 def read_cluster_state(client: HttpClient, *, is_whole: bool) -> Checkpoint:
@@ -21,8 +20,6 @@ def read_cluster_state(client: HttpClient, *, is_whole: bool) -> Checkpoint:
     try:
         content = api.get_cluster_state() if is_whole else api.get_topics_state()
     except RequestFailure as failure:
-        if failure.status == 404:
-            raise Failure(f"{client.server} has no backups: upgrade all nodes, then kraft cluster upgrade") from None
         if failure.status == 403 and is_whole:
             failure.message += "; --topics needs only permissions on topics and groups"
         raise

@@ -3,7 +3,7 @@
 from typing import Final
 
 from cli.backups.checkpoint_texts import lines_text, names_text, time_text
-from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.http_client import HttpClient
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import current
 from cli.terminal.rendering import count, print_document, size
@@ -14,14 +14,7 @@ CHECKPOINT_S: Final = 120.0
 
 
 def write_checkpoint(client: HttpClient) -> CheckpointData:
-    try:
-        return client.ask(CALLS.create_checkpoint()._replace(wait_s=CHECKPOINT_S), retry=False)
-    except RequestFailure as failure:
-        if failure.status == 404:
-            raise Failure(
-                f"{client.server} has no remote storage: upgrade all nodes, then kraft cluster upgrade"
-            ) from None
-        raise
+    return client.ask(CALLS.create_checkpoint()._replace(wait_s=CHECKPOINT_S), retry=False)
 
 
 def back_up_to_store(client: HttpClient) -> None:

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.terminal.failure import Failure
 from kraft_log.api_types import (
     GroupOffsetReset,
     NewOffset,
@@ -31,10 +30,7 @@ def delete_topic(client: HttpClient, name: str, topic_id: str | None = None) -> 
 def plan_reset(client: HttpClient, group: str, reset: GroupOffsetReset, *, is_queue: bool) -> list[ResetOffsetData]:
     """Return the rows of the reset's dry run."""
     build = CALLS.reset_share_group_offsets if is_queue else CALLS.reset_consumer_group_offsets
-    rows = client.ask(build(group, reset | {"dry_run": True})._replace(is_write=False), repeatable=True)["data"]
-    if any("is_replay" not in row for row in rows):  # the node that was asked may be newer than the coordinator
-        raise Failure("the group's coordinator runs an older release: upgrade it, or use that release's command")
-    return rows
+    return client.ask(build(group, reset | {"dry_run": True})._replace(is_write=False), repeatable=True)["data"]
 
 
 def planned_reset(group: str, planned: Sequence[ResetOffsetData], *, is_queue: bool) -> Call[ResetOffsetDataList]:

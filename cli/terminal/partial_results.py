@@ -11,7 +11,7 @@ NAMED_MAX: Final = 5
 
 
 def unanswered_in(response: Mapping[str, Any]) -> list[str]:
-    """Return the names of what a response lacks. A node of release 0.14.0 sends them only for jobs and transactions."""
+    """Return the names of what a response lacks."""
     return list(response.get("unanswered", ()))
 
 

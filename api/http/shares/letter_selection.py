@@ -83,7 +83,7 @@ class Selection(NamedTuple):
 
     def digest(self) -> str:
         """Return a short text that ties a cursor to these filters. It is empty if there are none."""
-        filters = self[:-1] if self.task is None else tuple(self)  # nodes of 0.14.0 must get the same digest
+        filters = self[:-1] if self.task is None else tuple(self)  # the previous release must get the same digest
         return "" if self == EVERYTHING else hashlib.blake2b(ascii(filters).encode(), digest_size=4).hexdigest()
 
 

@@ -88,11 +88,6 @@ def test_doctor_names_what_will_stop_working_before_a_node_is_restarted(
     with monkeypatch.context() as of_older:
         of_older.setenv("PYTHONPATH", unpack(RELEASE_OF_VERSION_14, tmp_path / "older"))
         cluster = form(1, *settings)
-    deny = {"resource_type": "TOPIC", "resource_name": "t", "pattern_type": "LITERAL", "principal": "User:bob"}
-    deny |= {"host": "localhost", "operation": "READ", "permission": "DENY"}
-    ask(cluster[1], "POST", "/acls", deny, status=(201,))
-    quota = {"entity": {"user": "*"}, "limits": {"producer_byte_rate": 1000}}
-    ask(cluster[1], "POST", "/quotas:alter", {"data": [quota]}, status=(204,))
     ended = subprocess.run([KRAFT, "-b", cluster.servers, "doctor"], capture_output=True, text=True, check=False)
     said = " ".join(ended.stdout.split())
     assert (ended.returncode, said.count("does not start with this")) == (5, 3), said
@@ -100,7 +95,5 @@ def test_doctor_names_what_will_stop_working_before_a_node_is_restarted(
         "principal.builder.class is set",
         "expected.issuer is not set",
         "super.users has a name that matches nobody",
-        "1 ACL can never apply",
-        "1 quota can never apply",
     ):
         assert text in said
