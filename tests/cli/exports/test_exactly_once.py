@@ -10,7 +10,6 @@ from unittest.mock import Mock
 import pytest
 
 from archive import folder_store
-from archive import folder_store
 from archive.folder_store import FolderStore
 from archive.frames import encode_frame
 from archive.s3_store import S3Store
