@@ -1,6 +1,7 @@
 """Clients above a quota get their answer at once and wait afterwards (KIP-219); all else goes on."""
 
 import asyncio
+import socket
 from unittest.mock import Mock
 
 import pytest
@@ -206,8 +207,12 @@ def series_checks(monkeypatch) -> Mock:
 
 
 async def write_together(client: RawClient, request, count: int) -> list:
+    """Without the cork the first request would arrive alone, and the others only after the wait that it causes."""
+    sock = client.writer.get_extra_info("socket")
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
     for _ in range(count):
         client.send(ApiKey.PRODUCE, request)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
     return [await client.answer() for _ in range(count)]
 
 
