@@ -22,6 +22,7 @@ async def test_s2_leaders_health_and_restarted_nodes_apply_the_defaults_of_all_b
 
         await three.all_in_sync(topic_id)
         await set_defaults({"min.insync.replicas": "3", "log.flush.interval.messages": "1000"})
+        await three.cluster.members[away].leave()  # after a crash it would stay in sync for the whole long timeout
         await three.stop(away)
         replica = await three.leading(topic_id)
         await until(lambda: not replica.has_enough_in_sync)
