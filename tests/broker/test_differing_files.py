@@ -46,6 +46,7 @@ async def test_only_deletions_by_a_files_default_wait_for_the_statements(tmp_pat
     async with RealCluster(tmp_path).running(1, "log.retention.ms=1") as node:
         await ready(node)
         logs = [await written(node, "plain", time_ms=1), await written(node, "own", time_ms=1, retention_ms="5")]
+        assert logs[0].config.retention_ms == -1
         node.apply_retention()
         assert [log.log_start_offset for log in logs] == [0, 101]
         for value, retention_ms in (("7", 7), (None, -1)):
