@@ -47,7 +47,6 @@ class JobProgress(NamedTuple):
 class ReadingQueue(Struct, frozen=True):
     group_id: str
     presets: Presets | None
-    has_workers: bool
     letter_topic: str
     dead_count: int
     """How many dead letters wait, of the jobs of all topics."""
@@ -107,7 +106,7 @@ async def list_readers(
         if lags[group.group_id]
     )
     views = await _inspect(coordinator(), queues) if queues else []
-    described = (_describe(context, call, *queue, own) for queue, own in zip(queues, views, strict=True))
+    described = (_describe(context, call, queue, own) for (_, queue), own in zip(queues, views, strict=True))
     return Readers([shard.replica.partition for shard in shards], await pace.collect(described), groups)
 
 
@@ -133,14 +132,13 @@ def _letter_topic(context: ShareContext, queue: "ShareGroup") -> str:
 
 
 def _describe(
-    context: ShareContext, call: ListReaders, shard: "GroupShard", queue: "ShareGroup", views: "list[PartitionView]"
+    context: ShareContext, call: ListReaders, queue: "ShareGroup", views: "list[PartitionView]"
 ) -> ReadingQueue:
     is_named = queue.group_id in call.group_ids
     asked = [view for view in views if is_named or view.partition.topic_id in call.topic_ids]
     return ReadingQueue(
         group_id=queue.group_id,
         presets=queue.presets,
-        has_workers=bool(len(queue.members)) or queue.has_http_workers(shard.now()),
         letter_topic=_letter_topic(context, queue),
         dead_count=sum((view.progress or view.state).dead_count for view in views),
         topic_ids=list(dict.fromkeys(view.partition.topic_id for view in asked)),
