@@ -153,11 +153,13 @@ class QuotaReserve:
         if not self.is_quota_reached:
             self._give_up_piece(self._given_up_count)
 
-    def release_quota_reserve(self) -> None:
+    def release_quota_reserve(self, free_bytes: int) -> None:
         """Give up all pieces if the disk is really filling. Raises OSError."""
         if not self._pieces and not self.is_quota_reached:
             return
-        if self._is_filling(self._storage.free_bytes(self._path)):
+        # The caller's figure spares a roomy disk the second system call.
+        may_be_filling = self._is_filling(free_bytes - len(self._pieces) * self._piece_bytes)
+        if may_be_filling and self._is_filling(self._storage.free_bytes(self._path)):
             self._give_up_all()
 
     def _is_filling(self, reported_bytes: int) -> bool:

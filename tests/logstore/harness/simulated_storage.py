@@ -471,7 +471,7 @@ class SimulatedStorage:
         del size_bytes
         return True
 
-    def release_quota_reserve(self) -> None:
+    def release_quota_reserve(self, free_bytes: int) -> None:
         pass
 
     def lacks_inodes(self, path: str) -> bool:
