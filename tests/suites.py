@@ -8,6 +8,7 @@ The named suites take hours, so they seldom run. `--suite long` therefore adds a
 draws. `--suite sample` runs only that sample.
 """
 
+import inspect
 import math
 import os
 import random
@@ -53,11 +54,25 @@ SELECTIONS: Final = {
 SELECTIONS_WITH_SAMPLE: Final = ("long", "sample")
 SAMPLE_ONE_IN: Final = 30
 """This share of the named suites takes about five minutes on two cores."""
+LONG_MARKS: Final = frozenset(("long", "ci", "regression"))
 SIZES = pytest.StashKey[Counter[str]]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--suite", choices=SELECTIONS, default="all", help="run only the tests of this suite")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pycollect_makeitem(collector: pytest.Collector, obj: object) -> list[pytest.Item] | None:
+    """In the fast suite, build no cases of a function that is long as a whole. Each worker would only deselect them."""
+    config = collector.config
+    if not inspect.isfunction(obj) or config.getoption("suite") != "fast":
+        return None
+    marks = {mark.name for mark in (*collector.iter_markers(), *getattr(obj, "pytestmark", ()))}
+    if marks.isdisjoint(LONG_MARKS):
+        return None
+    names_tests = any("::" in argument for argument in config.args)  # pytest would say that they do not exist
+    return None if names_tests else []
 
 
 @pytest.hookimpl(tryfirst=True)

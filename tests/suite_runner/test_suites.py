@@ -63,6 +63,22 @@ def test_marks_and_folders_choose_the_suite_and_a_wrong_mark_is_refused(tmp_path
 
 
 @pytest.mark.ci
+def test_the_fast_suite_has_every_case_without_a_long_mark(tmp_path):
+    project = SmallProject(tmp_path, "tests.suites")
+    mixed = """
+        import pytest
+        @pytest.mark.parametrize("case", ["fast", pytest.param("long", marks=pytest.mark.long)])
+        def test_mixed(case): pass
+    """
+    project.write("test_marked.py", MARKED)
+    project.write("test_mixed.py", mixed)
+    project.write("test_long_file.py", "import pytest\npytestmark = pytest.mark.ci\ndef test_unmarked(): pass")
+    _, output = project.run("--suite=fast", "-rp")
+    assert re.findall(r"(?m)^PASSED \S+::(\S+)", output) == ["test_fast", "test_mixed[fast]"]
+    assert "1 deselected" in project.run("--suite=fast", "test_marked.py::test_long")[1]
+
+
+@pytest.mark.ci
 def test_the_sample_follows_the_seed_and_a_resumed_run_draws_no_further_tests(tmp_path, monkeypatch):
     project = SmallProject(tmp_path, "tests.suites", "tests.results")
     tests = """
