@@ -105,7 +105,8 @@ class SecureNode:
         self.directory = directory
         self.port = port
         self.process: subprocess.Popen[bytes] | None = None
-        self._trusts = ssl.create_default_context(cafile=str(trusted))
+        context = ssl.create_default_context(cafile=str(trusted))
+        self._opener = urllib.request.build_opener(urllib.request.HTTPSHandler(context=context))
         self._log_start = 0
 
     @property
@@ -173,7 +174,7 @@ class SecureNode:
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.url + path, data, {"content-type": "application/json"}, method=method)
         try:
-            answer = urllib.request.urlopen(request, timeout=15, context=self._trusts)
+            answer = self._opener.open(request, timeout=15)
         except urllib.error.HTTPError as refused:
             answer = refused
         with answer:
