@@ -24,7 +24,8 @@ class RollingRestarts:
 
     def restart(self, node: Node) -> None:
         """Stop it as an operator does, and start it again."""
-        node.signal(signal.SIGTERM)
+        with self.workload.at_full_speed():
+            node.signal(signal.SIGTERM)
         wait_until(lambda: not node.is_running(), f"node {node.node_id} has stopped")
         node.start()
         self.settle()

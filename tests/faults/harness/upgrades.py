@@ -66,7 +66,8 @@ class Upgrade(RollingRestarts):
         assert self.cluster.quorum_leader() is node
         partitions = [{"topic_name": TOPIC, "partition_id": partition} for partition in range(PARTITIONS)]
         body = {"election": "DESIGNATED", "leader_id": node.node_id, "partitions": partitions}
-        answer = ask(node, "POST", "/partitions:elect-leaders", body)
+        with self.workload.at_full_speed():
+            answer = ask(node, "POST", "/partitions:elect-leaders", body)
         assert answer["failures"] == [], answer
         self.workload.wait_for_more(200)
 
@@ -76,7 +77,8 @@ class Upgrade(RollingRestarts):
         assert leader is not node
         change_configs(leader, SNAPSHOT_ENTRIES + ENTRIES_KEPT + 100)
         assert leader.quorum()["log_start_index"] > 1, "the first entries are in a snapshot only"
-        node.kill()
+        with self.workload.at_full_speed():
+            node.kill()
         shutil.rmtree(node.directory / "metadata")
         node.start(WITH_LEAVE)
         self.settle()

@@ -23,6 +23,8 @@ from tests.faults.harness.upgrades import (
 from tests.waiting import wait_until
 
 JOB = {"value": {"type": "STRING", "data": "job"}}
+THINK_S = 0.2
+"""The producers pause only between the steps, where they would take the CPU from the node that starts."""
 
 
 def assert_upgrade_is_refused(node: Node, version: int) -> None:
@@ -43,6 +45,7 @@ def test_both_releases_share_a_cluster_until_it_is_upgraded(
     for node in cluster.nodes.values():
         node.environment = {"PYTHONPATH": older.path}
     workload = made_topic(cluster, chance)
+    workload.think_s = THINK_S
     workload.start(producers=1)
     workload.start_replicated(consumers=1)
     upgrade = Upgrade(cluster, workload)
@@ -65,7 +68,8 @@ def test_both_releases_share_a_cluster_until_it_is_upgraded(
         upgrade.install(three, older.path)  # the way back, which ends with the next step
         upgrade.install(three)
         assert ask(one, "GET", "/metadata-version")["version"] == older.metadata_version
-        cluster.kraft("cluster", "upgrade")
+        with workload.at_full_speed():
+            cluster.kraft("cluster", "upgrade")
         for node in cluster.nodes.values():
             wait_until(
                 lambda node=node: ask(node, "GET", "/metadata-version")["version"] == LATEST_METADATA_VERSION,

@@ -7,7 +7,7 @@ import contextlib
 import itertools
 import random
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from tests.faults.harness.checkers.history import Final, Operation, Outcome, Send
@@ -17,6 +17,7 @@ from tests.faults.harness.cluster import READY_S, Deadline, Node
 from tests.waiting import wait_until
 
 PAUSE_S = 0.02
+BURST_RECORDS = 500
 
 
 class Workload(ClientThreads):
@@ -60,6 +61,18 @@ class Workload(ClientThreads):
         """Wait until so many more records are acknowledged."""
         goal = self.acknowledged + records
         wait_until(lambda: self.acknowledged >= goal or self._errors, f"{goal} acknowledged", timeout_s=timeout_s)
+
+    @contextlib.contextmanager
+    def at_full_speed(self) -> Iterator[None]:
+        """Let the producers write without pauses, for some hundred records before the block and after it."""
+        think_s = self.think_s
+        self.think_s = 0.0
+        try:
+            self.wait_for_more(BURST_RECORDS)
+            yield
+            self.wait_for_more(BURST_RECORDS)
+        finally:
+            self.think_s = think_s
 
     def wait_for_write(self, partition: int, deadline: Deadline) -> None:
         """Wait until a new batch is acknowledged in this partition (L1)."""
