@@ -75,8 +75,12 @@ class Upgrade(RollingRestarts):
         """Make the quorum's leader send a snapshot to `node`, which loses its metadata."""
         leader = self.cluster.quorum_leader()
         assert leader is not node
-        change_configs(leader, SNAPSHOT_ENTRIES + ENTRIES_KEPT + 100)
-        assert leader.quorum()["log_start_index"] > 1, "the first entries are in a snapshot only"
+        before = leader.quorum()
+        has_first_entry = before["log_start_index"] == 1
+        change_configs(leader, SNAPSHOT_ENTRIES + 100 + (ENTRIES_KEPT if has_first_entry else 0))
+        after = leader.quorum()
+        assert after["snapshot_index"] > before["log_end_index"], "the leader has taken the snapshot itself"
+        assert after["log_start_index"] > 1, "the first entries are in a snapshot only"
         with self.workload.at_full_speed():
             node.kill()
         shutil.rmtree(node.directory / "metadata")
