@@ -1,5 +1,6 @@
 """Clusters that end with their test, seeds that are printed, and logs that are shown when a test fails."""
 
+import fcntl
 import os
 import random
 from collections.abc import Callable, Generator, Iterator
@@ -30,15 +31,26 @@ def form(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Form]:
 
 
 @pytest.fixture
-def older(tmp_path: Path) -> Release:
-    """The last release. Its nodes take snapshots often."""
-    folder = tmp_path / "older"
-    path = unpack(LAST_RELEASE, folder)
-    config = folder / "kraft/quorum_config.py"
+def older(tmp_path_factory: pytest.TempPathFactory, worker_id: str) -> Release:
+    """The last release. All tests of a run share its files, so that it is unpacked and compiled only once."""
+    own_folder = tmp_path_factory.getbasetemp()
+    run_folder = own_folder if worker_id == "master" else own_folder.parent
+    folder = run_folder / "last-release"
+    with (run_folder / "last-release.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not folder.exists():
+            unfinished = tmp_path_factory.mktemp("last-release")
+            unpack(LAST_RELEASE, unfinished)
+            make_snapshots_frequent(unfinished)
+            unfinished.rename(folder)
+    return Release(str(folder), LAST_METADATA_VERSION)
+
+
+def make_snapshots_frequent(sources: Path) -> None:
+    config = sources / "kraft/quorum_config.py"
     text = config.read_text()
     assert "snapshot_entries: int = 5_000" in text
     config.write_text(text.replace("snapshot_entries: int = 5_000", f"snapshot_entries: int = {SNAPSHOT_ENTRIES}"))
-    return Release(path, LAST_METADATA_VERSION)
 
 
 @pytest.hookimpl(wrapper=True)
