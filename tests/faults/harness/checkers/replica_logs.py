@@ -92,14 +92,16 @@ def settled_replicas(
     At the deadline read them as they are, for the checker.
     """
     nodes = list(nodes)
+    found: list[Final] = []
 
     def are_equal() -> bool:
         with contextlib.suppress(OSError):
-            found = read_replicas(nodes, topic, partition)
+            found[:] = read_replicas(nodes, topic, partition)
             is_intact = not any(final.damage for final in found)
             return is_intact and len(found) == replicas and len({len(final.records) for final in found}) == 1
         return False
 
     with contextlib.suppress(AssertionError):
         deadline.wait_until(are_equal, f"the replicas of {topic}-{partition} are equally long and intact")
+        return found
     return read_replicas(nodes, topic, partition)
