@@ -214,10 +214,10 @@ class Cluster:
     def is_well(self, topic: str, partitions: int) -> bool:
         """L1 without the writes: every node is ready, and sees a leader for each partition and all replicas in sync."""
         path = f"/v3/clusters/-/topics/{topic}/partitions"
+        if not all(node.is_ready() for node in self.nodes.values()):
+            return False
         with contextlib.suppress(AssertionError, NotSentError, DoubtfulError, KeyError):
             for node in self.nodes.values():
-                if not node.is_ready():
-                    return False
                 for partition in range(partitions):
                     replicas = node.ask(f"{path}/{partition}/replicas")["data"]
                     is_led = sum(replica["is_leader"] for replica in replicas) == 1
