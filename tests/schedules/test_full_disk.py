@@ -19,12 +19,13 @@ def stored_bytes(site):
 async def test_s19_a_full_disk_refuses_new_schedules_and_frees_those_that_are_removed(
     tmp_path, monkeypatch, has_namesake
 ):
-    monkeypatch.setattr("broker.schedules.client.RETRY_S", 0)
     async with scheduling_site(tmp_path, settings=["log.cleaner.backoff.ms=20"]) as site:
         for name in ("t", "other", *(["__schedules"] if has_namesake else [])):
             await site.create(name)
         for number in range(8):
             await site.schedule(VALUE, "t" if number < 6 else "other", id=f"s{number}", delay_s=HOUR_S)
+        assert len(await site.pending()) == 8  # all coordinators have read their logs, so no call needs a retry now
+        monkeypatch.setattr("broker.schedules.client.RETRY_S", 0)
         monkeypatch.setattr(PosixStorage, "free_bytes", lambda *_: 60 << 20)
         for log in site.node._directories.logs():
             log.disk._budget_bytes = -1
