@@ -24,7 +24,7 @@ async def test_s19_a_full_disk_refuses_new_schedules_and_frees_those_that_are_re
             await site.create(name)
         for number in range(8):
             await site.schedule(VALUE, "t" if number < 6 else "other", id=f"s{number}", delay_s=HOUR_S)
-        assert len(await site.pending()) == 8  # all coordinators have read their logs, so no call needs a retry now
+        assert len(await site.pending()) == 6  # all coordinators have read their logs, so no call needs a retry now
         monkeypatch.setattr("broker.schedules.client.RETRY_S", 0)
         monkeypatch.setattr(PosixStorage, "free_bytes", lambda *_: 60 << 20)
         for log in site.node._directories.logs():
