@@ -24,7 +24,8 @@ WAIT = {"timeout": 60_000}
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def nodes(tmp_path_factory):
-    settings = ["broker.session.timeout.ms=60000", "replica.fetch.wait.max.ms=20"]
+    # The election of preferred leaders after the cluster's start could undo a test's handover.
+    settings = ["broker.session.timeout.ms=60000", "replica.fetch.wait.max.ms=20", "auto.leader.rebalance.enable=false"]
     async with group_cluster(tmp_path_factory.mktemp("refs"), size=3, replicas=1, settings=settings) as api:
         yield api
 
