@@ -148,6 +148,10 @@ def _prefer_leaders(
         moves.append(Move(*key_of(row), before, (leader, *(broker_id for broker_id in before if broker_id != leader))))
     if failures := start_moves(client, moves, None):
         raise Failure(failures_text(failures, "got no new preferred leader"))
+    # The cluster may have handed a partition back before its replicas had the new order.
+    _, failures = _elect(client, {"election": "PREFERRED"}, others)
+    if failures:
+        raise Failure(failures_text(failures, "got a new preferred leader, which does not lead"))
     current().notice(f"Changed the preferred leader of {count(len(moves), 'partition')}.")
 
 

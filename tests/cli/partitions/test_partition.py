@@ -249,6 +249,33 @@ def test_a_leadership_is_transferred(kraft, replication):
     assert "orders-0: broker 3 is not in sync" in ended.err
 
 
+def test_a_kept_leader_leads_although_the_cluster_hands_the_partition_back_before_the_reordering(
+    kraft, cluster, replication
+):
+    def hand_back(_method, target):
+        if target.endswith("/partitions:reassign"):
+            replication.placement["orders", 0]["leader_id"] = 1
+
+    replication.place("orders", (1, 2, 3))
+    cluster.rules.append(hand_back)
+    assert kraft("partition", "transfer-leader", "orders-0", "--to", "2", "--keep").code == 0
+    row = replication.partition("orders", 0)
+    assert (row["leader_id"], row["replica_ids"]) == (2, [2, 1, 3])
+
+
+def test_a_leader_that_can_no_longer_be_kept_fails_the_command(kraft, cluster, replication):
+    def fall_behind(_method, target):
+        if target.endswith("/partitions:elect-leaders") and replication.elections:
+            replication.refused["orders", 0] = "broker 2 is not in sync"
+
+    replication.place("orders", (1, 2, 3))
+    cluster.rules.append(fall_behind)
+    ended = kraft("partition", "transfer-leader", "orders-0", "--to", "2", "--keep")
+    assert ended.code == 1
+    assert "which does not lead" in ended.err
+    assert "orders-0: broker 2 is not in sync" in ended.err
+
+
 def test_an_election_for_all_partitions_names_those_that_it_skipped(kraft, replication):
     replication.place("a", (1, 2), (2, 1), leader_id=2)
     replication.refused["a", 0] = "broker 1 has a full disk"

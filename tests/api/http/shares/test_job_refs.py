@@ -24,8 +24,7 @@ WAIT = {"timeout": 60_000}
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def nodes(tmp_path_factory):
-    # The election of preferred leaders after the cluster's start could undo a test's handover.
-    settings = ["broker.session.timeout.ms=60000", "replica.fetch.wait.max.ms=20", "auto.leader.rebalance.enable=false"]
+    settings = ["broker.session.timeout.ms=60000", "replica.fetch.wait.max.ms=20"]
     async with group_cluster(tmp_path_factory.mktemp("refs"), size=3, replicas=1, settings=settings) as api:
         yield api
 
