@@ -213,9 +213,10 @@ async def test_a_full_disk_stops_its_voter_and_loses_nothing(voters, small_disk)
     voters.directories[1] = small_disk / "node-1"
     await voters.start_all()
     await voters.acknowledge_more(200)
+    full = voters.children[1]
+    await full.order(do="barrier")  # it answers only after its start, which the other two need not wait for
     filler = small_disk / "filler"
     fill(filler)
-    full = voters.children[1]
     await until(lambda: full.failure is not None, timeout_s=30, what="the voter with the full disk stops")
     assert full.failure["errno"] == errno.ENOSPC
     await full.process.wait()

@@ -114,17 +114,21 @@ class Released:
 
 @pytest.fixture(scope="module")
 def started(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[int], Released]]:
-    """The cluster of a format, started when a test first asks for it."""
-    clusters: dict[int, Released] = {}
+    """The cluster of a format. It runs until a test asks for another format, so conftest.py sorts the tests by it."""
+    running: dict[int, Released] = {}
+
+    def stop() -> None:
+        if running:
+            running.popitem()[1].kraft("down")
 
     def start(number: int) -> Released:
-        if number not in clusters:
-            clusters[number] = Released(tmp_path_factory.mktemp("released"), number)
-        return clusters[number]
+        if number not in running:
+            stop()
+            running[number] = Released(tmp_path_factory.mktemp("released"), number)
+        return running[number]
 
     yield start
-    for cluster in clusters.values():
-        cluster.kraft("down")
+    stop()
 
 
 @pytest.fixture(params=FORMATS)

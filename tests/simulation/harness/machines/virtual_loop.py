@@ -91,8 +91,10 @@ class OsProcess:
         if self.is_stopped or self.is_busy:
             self._due.append(handle())
         else:
-            with contextlib.suppress(ProcessDeath):
+            try:  # noqa: SIM105 - a context manager for each callback would slow down every run
                 callback(*args)
+            except ProcessDeath:
+                pass
 
     def has(self, task: asyncio.Task[Any]) -> None:
         self._tasks.add(task)
