@@ -19,7 +19,9 @@ from wire.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 def over_http(node: Node, text: str, status: int) -> None:
     with contextlib.closing(Link(node.port, NEVER)) as link:
-        link.send(*post(Target(), f"{CLUSTER}/topics/t/records", {"value": {"type": "STRING", "data": text}}))
+        parts = post(Target(), f"{CLUSTER}/topics/t/records", {"value": {"type": "STRING", "data": text}})
+        # A bug in a body that arrives later would count twice: it fails the connection and the waiting request.
+        link.send(b"".join(parts))
         expect(link, status)
 
 

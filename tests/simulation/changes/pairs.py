@@ -173,6 +173,8 @@ SECOND_CHANGES: Final = {
 REFUSED: Final = {
     ("plain", "protect", "delete"),
     ("open", "abort", "commit"),
+    ("queue", "cancel", "no_letters"),
+    ("working", "reject", "no_letters"),
 }
 """The pairs in which a change is refused even after a pause."""
 
@@ -188,7 +190,7 @@ class Pair(NamedTuple):
     @property
     def may_count_a_letter_as_lost(self) -> bool:
         """Whether the second change may come before a dead letter, whose job then counts as dropped or expired."""
-        return self.first in ("cancel", "reject") and self.second in ("empty", "no_letters")
+        return self.first in ("cancel", "reject") and self.second == "empty"
 
     @property
     def acts_later(self) -> bool:

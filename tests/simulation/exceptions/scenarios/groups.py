@@ -40,6 +40,12 @@ TIMEOUT_MS: Final = 10_000
 HEARTBEAT_S: Final = 0.2
 
 
+async def positions(world, group_id: str) -> list[int]:
+    """Return a subscribed group's offsets. The coordinator stores the 0 of the empty partition when it likes (G9)."""
+    committed, of_empty = await committed_offsets(world, group_id)
+    return [committed, max(of_empty, 0)]
+
+
 class Commits(Scenario):
     """Commits offsets for two groups, and deletes an offset of one group and the whole other group."""
 
@@ -151,13 +157,16 @@ class Classic(Scenario):
 class Consumer(Classic):
     """The members of `Classic`, with the protocol of KIP-848."""
 
+    async def prepare(self) -> None:
+        await super().prepare()
+        self._topic_id = self.world.topic_named(TOPIC).topic_id  # a node that is starting again can't be asked
+
     async def _take_part(self, member: str) -> None:
         client = KafkaClient(self.world, GROUPS)
         key = ApiKey.CONSUMER_GROUP_HEARTBEAT
-        topic_id = self.world.topic_named(TOPIC).topic_id
         epoch = 0
         while member not in self._leaving:
-            owned = [TopicPartitions(topic_id, self._owned[member])] if self._owned.get(member) else []
+            owned = [TopicPartitions(self._topic_id, self._owned[member])] if self._owned.get(member) else []
             request = ConsumerGroupHeartbeatRequest(
                 self.name, member, epoch, None, None, TIMEOUT_MS, [TOPIC], None, None, owned
             )
@@ -180,7 +189,7 @@ class Consumer(Classic):
             (member.member_id, member.member_epoch, [topic.partitions for topic in member.assignment.topic_partitions])
             for member in group.members
         )
-        return group.group_state, group.group_epoch, members, await committed_offsets(self.world, self.name)
+        return group.group_state, group.group_epoch, members, await positions(self.world, self.name)
 
 
 class Instance(Scenario):
@@ -213,10 +222,10 @@ class Instance(Scenario):
         await client.ask("DELETE", path, expected=(404,))
 
     async def state(self) -> list[int]:
-        return await committed_offsets(self.world, self.name)
+        return await positions(self.world, self.name)
 
     async def check(self) -> None:
-        self.expect(await self.state(), [2, -1])
+        self.expect(await self.state(), [2, 0])
 
 
 ALL: Final = (Commits, Classic, Consumer, Instance)
