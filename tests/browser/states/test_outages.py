@@ -17,6 +17,8 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 API = re.compile(r"^http://[^/]+/(v3/|subjects|config|schemas/|openapi)")
 FAILURE = "the mocked outage"
 EMPTY_OR_HEALTHY = re.compile(r"\bNo \w.*|There (is|are) no.*|has no .*|Healthy|is healthy|(?<![\d.,])0 [a-z]{4}.*")
+SILENCE = "No node of the cluster responds."
+"""Reports an outage, not an empty state. A page shows it if its probes time out, as they may in a busy browser."""
 RESUMED_MS = 40_000
 PAGES = {
     "topics": {
@@ -81,7 +83,8 @@ def register(cluster, subject, schema):
 
 async def check_page(tab, url, content, loading):
     async def check_nothing_is_claimed():
-        assert [found[0] for found in EMPTY_OR_HEALTHY.finditer(await tab.locator("body").inner_text())] == [], url
+        shown = (await tab.locator("body").inner_text()).replace(SILENCE, "")
+        assert [found[0] for found in EMPTY_OR_HEALTHY.finditer(shown)] == [], url
 
     main = tab.locator("main")
     outage = await Outage(hangs=True).begin(tab)
