@@ -23,6 +23,11 @@ CHECK_S: Final = 0.1
 STALL_S: Final = 0.1
 """How late the task must be to log a stall. A stall can begin up to `CHECK_S` before the task is due."""
 SAMPLE_S: Final = 0.05
+SAMPLE_SHARE: Final = 0.1
+"""In a long stall, the next alarm comes after this share of the stall's length, so that an hour has about 100 alarms.
+
+Each signal waits in a socket of asyncio until the stall ends. That holds under 300, and would then drop a SIGTERM.
+"""
 HANG_S: Final = 5.0
 """After this time a stall is logged although it has not ended, because it may never end."""
 QUIET_S: Final = 60.0
@@ -48,6 +53,8 @@ class LoopStalls:
         self._due_s = self._sampled_s = self._cpu_s = 0.0
         self._locations = Counter[_Location]()
         """The milliseconds that the present stall has spent at each location."""
+        self._is_sampling = False
+        """Whether the handler sets the next alarm. An interval timer would also ring while the handler can't run."""
         self._is_hang_logged = False
         self._quiet_until_s = self._logged_s = 0.0
         self._left_out = 0
@@ -62,20 +69,27 @@ class LoopStalls:
                 self._cpu_s = thread_time()
                 self._is_hang_logged = False
                 self._locations.clear()
-                signal.setitimer(signal.ITIMER_REAL, CHECK_S + SAMPLE_S, SAMPLE_S)
+                self._is_sampling = True
+                signal.setitimer(signal.ITIMER_REAL, CHECK_S + SAMPLE_S)
                 await asyncio.sleep(CHECK_S)
                 if self._locations:
-                    signal.setitimer(signal.ITIMER_REAL, 0)
+                    self._stop_sampling()
                     self._on_late()
         finally:
-            signal.setitimer(signal.ITIMER_REAL, 0)
+            self._stop_sampling()
             signal.signal(signal.SIGALRM, earlier_handler)
+
+    def _stop_sampling(self) -> None:
+        self._is_sampling = False  # first, or the handler of an alarm that has just rung would set another
+        signal.setitimer(signal.ITIMER_REAL, 0)
 
     def _on_alarm(self, _number: int, frame: FrameType | None) -> None:
         now_s = monotonic()
         elapsed_s = now_s - self._sampled_s
         self._sampled_s = now_s  # before any call, or an alarm that interrupts it would count this time again
         self._locations[_location_of(frame)] += round(1000 * elapsed_s)
+        if self._is_sampling:
+            signal.setitimer(signal.ITIMER_REAL, max(SAMPLE_S, SAMPLE_SHARE * (now_s - self._due_s)))
         if now_s - self._due_s >= HANG_S and not self._is_hang_logged:
             self._is_hang_logged = True  # before the report, because the next alarm can interrupt this handler
             # The interrupted code may hold the log's lock, so this thread must not wait for that lock. An exception

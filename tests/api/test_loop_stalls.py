@@ -96,6 +96,22 @@ asyncio.run(watched(request(600)))
     assert (event["event"], event["stack"][0].split()[-1]) == ("event loop hangs", "block")
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("stall", ["functools.partial(block, 0.5)", "in_c()"])
+def test_the_alarms_of_a_long_stall_do_not_crowd_out_a_signal_to_stop(stall):
+    """asyncio learns of signals through a socket, which holds a few hundred of them."""
+    statements = f"""
+loop_stalls.SAMPLE_S = 0.0002
+stall = {stall}
+def stall_and_stop():
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, print, '{{"event": "stop"}}')
+    stall()
+    signal.raise_signal(signal.SIGTERM)
+asyncio.run(watched(stall_and_stop))
+"""
+    assert "stop" in [event["event"] for event in events_of(statements)]
+
+
 def test_repeated_stalls_get_a_line_only_if_they_are_much_longer_or_a_minute_later(monkeypatch):
     watch, now_s = loop_stalls.LoopStalls(), 1000.0
     monkeypatch.setattr(loop_stalls, "monotonic", lambda: now_s)
