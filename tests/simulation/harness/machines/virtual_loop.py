@@ -91,10 +91,8 @@ class OsProcess:
         if self.is_stopped or self.is_busy:
             self._due.append(handle())
         else:
-            try:  # noqa: SIM105 - a context manager for each callback would slow down every run
+            with contextlib.suppress(ProcessDeath):
                 callback(*args)
-            except ProcessDeath:
-                pass
 
     def has(self, task: asyncio.Task[Any]) -> None:
         self._tasks.add(task)
