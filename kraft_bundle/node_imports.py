@@ -4,6 +4,7 @@ This module imports only what the interpreter has loaded already, and makes kraf
 """
 
 import gc
+import sys
 
 from kraft_bundle import compiled_modules, packages_folder, put_packages_first, restore_ssl_context
 
@@ -20,6 +21,8 @@ def import_node() -> None:
     compiled_modules.use(packages_folder())
     gc.disable()  # little of what an import creates can be collected
     restore_ssl_context()
+    # If Rich is installed, structlog imports it, which takes a tenth of the time here. A node's log never uses it.
+    sys.modules.setdefault("rich", None)  # type: ignore[arg-type] # None makes the import fail
     import api.server  # noqa: F401, PLC0415 - only importable once the path is set
 
     # A node must report the version that it runs. An upgrade replaces the files before it restarts the node.

@@ -48,7 +48,7 @@ threading.Thread(target=report, daemon=True).start()
 run_node(sys.argv[2:])
 """
 UNUSED = (
-    *("cramjam", "cryptography.x509", "jwt", "obstore", "re2", "avro", "fastavro", "google.*"),
+    *("cramjam", "cryptography.x509", "jwt", "obstore", "re2", "avro", "fastavro", "google.*", "rich.*"),
     *("api.http.atomic.atomic_*", "api.http.consumers.consumer_*"),
     *("api.http.writes.records", "api.http.streams.stream", "api.http.openapi.*", "api.http.console.*"),
     *("api.http.shares.*", "api.http.backups.*", "api.kafka.groups.*", "api.kafka.shares.*", "api.kafka.admin.*"),
