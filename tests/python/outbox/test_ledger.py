@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import sqlalchemy as sa
 
+from kraft_log import testing
 from kraft_log.outbox import Outbox
 from tests.waiting import wait_until
 
@@ -84,8 +85,14 @@ def numbers_by_key(pairs):
     return found
 
 
+@pytest.fixture
+def kraft_cluster():
+    """The plugin's cluster would last as long as the session, and its three idle nodes would slow all later tests."""
+    with testing.cluster(3) as three_nodes:
+        yield three_nodes
+
+
 @pytest.mark.ci
-@pytest.mark.kraft(nodes=3)
 def test_the_topic_equals_the_ledger(postgres_server, postgres_engine, kraft_cluster, kraft_client):
     engine = postgres_engine
     chance = random.Random(int(os.environ.get("KRAFT_TEST_SEED") or 0))
@@ -130,4 +137,3 @@ def test_the_topic_equals_the_ledger(postgres_server, postgres_engine, kraft_clu
     assert written == {key: sorted(numbers) for key, numbers in committed.items()}
     assert all(number % 5 for numbers in written.values() for number in numbers)
     assert sum(map(len, written.values())) > 0.6 * TRANSACTIONS  # a crash of this server loses its last commits
-    kraft_cluster.delete_topic(topic)
