@@ -145,6 +145,16 @@ def test_l11_a_reload_is_not_enough_after_an_assertion_or_a_bug_in_a_log(kind, f
     assert (len(node.stops), node.bugs.reloads_count, node.bugs.count) == (stops, not stops, 0)
 
 
+def test_a_bug_that_fails_a_connection_and_its_waiting_request_counts_once():
+    node = Node()
+    bug = raised(KeyError(), "aiohttp.web_protocol.data_received")
+    node.bugs.on_loop_error(None, {"message": "in a callback", "exception": bug})
+    node.bugs.report(bug)
+    assert (node.stops, node.bugs.count) == ([], 1)
+    node.bugs.report(raised(KeyError(), "aiohttp.web_protocol.data_received"))
+    assert node.bugs.count == 2
+
+
 def test_every_bug_stops_a_node_of_the_simulator_or_a_test():
     stops = []
     ClientBugs(1, stops.append, lambda: 0).report(raised(KeyError(), "api.http.app.f"))

@@ -19,9 +19,7 @@ from wire.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 def over_http(node: Node, text: str, status: int) -> None:
     with contextlib.closing(Link(node.port, NEVER)) as link:
-        parts = post(Target(), f"{CLUSTER}/topics/t/records", {"value": {"type": "STRING", "data": text}})
-        # A bug in a body that arrives later would count twice: it fails the connection and the waiting request.
-        link.send(b"".join(parts))
+        link.send(*post(Target(), f"{CLUSTER}/topics/t/records", {"value": {"type": "STRING", "data": text}}))
         expect(link, status)
 
 
