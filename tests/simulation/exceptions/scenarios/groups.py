@@ -40,10 +40,16 @@ TIMEOUT_MS: Final = 10_000
 HEARTBEAT_S: Final = 0.2
 
 
-async def positions(world, group_id: str) -> list[int]:
-    """Return a subscribed group's offsets. The coordinator stores the 0 of the empty partition when it likes (G9)."""
-    committed, of_empty = await committed_offsets(world, group_id)
-    return [committed, max(of_empty, 0)]
+class Subscribed(Scenario):
+    """A group whose subscription includes the empty partition, for which the coordinator stores the offset 0 (G9)."""
+
+    _has_stored_zero = False
+
+    async def positions(self) -> list[int]:
+        """Return the group's offsets. The 0 may come at any time, so it counts as present until it has first shown."""
+        committed, of_empty = await committed_offsets(self.world, self.name)
+        self._has_stored_zero |= of_empty == 0
+        return [committed, of_empty if self._has_stored_zero else max(of_empty, 0)]
 
 
 class Commits(Scenario):
@@ -154,7 +160,7 @@ class Classic(Scenario):
         return group.group_state, members, await committed_offsets(self.world, self.name)
 
 
-class Consumer(Classic):
+class Consumer(Classic, Subscribed):
     """The members of `Classic`, with the protocol of KIP-848."""
 
     async def prepare(self) -> None:
@@ -189,10 +195,10 @@ class Consumer(Classic):
             (member.member_id, member.member_epoch, [topic.partitions for topic in member.assignment.topic_partitions])
             for member in group.members
         )
-        return group.group_state, group.group_epoch, members, await positions(self.world, self.name)
+        return group.group_state, group.group_epoch, members, await self.positions()
 
 
-class Instance(Scenario):
+class Instance(Subscribed):
     """A consumer instance over HTTP reads three records, and commits."""
 
     sizes = (1, 3)
@@ -222,7 +228,7 @@ class Instance(Scenario):
         await client.ask("DELETE", path, expected=(404,))
 
     async def state(self) -> list[int]:
-        return await positions(self.world, self.name)
+        return await self.positions()
 
     async def check(self) -> None:
         self.expect(await self.state(), [2, 0])
