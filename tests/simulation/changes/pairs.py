@@ -150,6 +150,8 @@ SECOND_CHANGES: Final = {
         "own": "disown delete_queue+queue_to_end",
     },
     "working": {"reject": "empty delete no_letters retry", "accept": "transfer"},
+    "faultless-queue": {"cancel": "no_letters"},
+    "faultless-working": {"reject": "no_letters"},
     "group": {
         "delete": "create+write",
         RECREATE: "seek",
@@ -175,6 +177,8 @@ REFUSED: Final = {
     ("open", "abort", "commit"),
     ("queue", "cancel", "no_letters"),
     ("working", "reject", "no_letters"),
+    ("faultless-queue", "cancel", "no_letters"),
+    ("faultless-working", "reject", "no_letters"),
 }
 """The pairs in which a change is refused even after a pause."""
 
@@ -190,6 +194,8 @@ class Pair(NamedTuple):
     @property
     def may_count_a_letter_as_lost(self) -> bool:
         """Whether the second change may come before a dead letter, whose job then counts as dropped or expired."""
+        if self.second == "no_letters":
+            return self.start.startswith("faultless")  # otherwise the earlier letter forbids the change
         return self.first in ("cancel", "reject") and self.second == "empty"
 
     @property

@@ -53,6 +53,7 @@ class Subject:
     def __init__(self, cluster: WholeCluster, start: str, replica_ids: tuple[int, int, int]) -> None:
         self.cluster = cluster
         self.start = start
+        self.has_queue = start.endswith(("queue", "working"))
         self.leader_id, self.follower_id, self.other_id = replica_ids
         self.session = aiohttp.ClientSession(connector=aiohttp.TCPConnector())
         self.held: list[str] = []
@@ -169,7 +170,7 @@ class Subject:
         else:
             for offset in range(3, 6):
                 await self.write(f"r{offset}")
-        if self.start in ("queue", "working"):
+        if self.has_queue:
             await self._work()
         elif self.start == "group":
             await self.seek(GROUP, offset=2)
@@ -186,11 +187,20 @@ class Subject:
         await self.cluster.run_for(4.0)
 
     async def _work(self) -> None:
-        """Job 0 is finished, job 1 is a dead letter, and job 2 is delayed. In `working`, a worker has job 3."""
+        """Job 0 is finished, job 1 is a dead letter, and job 2 is delayed. In `working`, a worker has job 3.
+
+        In the `faultless` states, job 1 is finished too.
+        """
         receipts: list[str] = []
-        while len(receipts) < (4 if self.start == "working" else 3):
+        while len(receipts) < (4 if self.start.endswith("working") else 3):
             receipts += [job["receipt"] for job in await self.acquire(1, 5_000)]
-        await self.acknowledge(accept=receipts[:1], reject=receipts[1:2], release=receipts[2:3], delay_ms=3_000_000)
+        finished_count = 2 if self.start.startswith("faultless") else 1
+        await self.acknowledge(
+            accept=receipts[:finished_count],
+            reject=receipts[finished_count:2],
+            release=receipts[2:3],
+            delay_ms=3_000_000,
+        )
         self.held = receipts[3:]
         if self.held:
             await self.acknowledge(renew=self.held)
@@ -244,7 +254,7 @@ class Subject:
             state["settings"] = {row["name"]: row["value"] for row in configs["data"] if not row["is_default"]}
             partition = await self.must("GET", f"{TOPIC}/partitions/0")
             state["replicas"] = [len(partition[key]) for key in ("replica_ids", "in_sync_replica_ids")]
-        if self.start in ("queue", "working"):
+        if self.has_queue:
             _, queue = await self.ask("GET", QUEUE)
             state["queue"] = {name: queue.get(name) for name in (*QUEUE_COUNTS, "is_paused")}
             # A new leader may write a letter twice.

@@ -82,7 +82,7 @@ async def play(cluster: WholeCluster, pair: Pair, mode: str) -> dict[str, Any]:
         await settle(cluster)
         await elect_at_once(subject, follower_id, "t")
         assert await subject.observe() == seen["settled"], "a restart has changed the state"
-        if pair.start in ("queue", "working"):
+        if subject.has_queue:
             seen["jobs"] = await subject.drain()
         elif pair.start not in ("group", "schedule") and seen["settled"]["records"]:
             await subject.free()
