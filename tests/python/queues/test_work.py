@@ -195,7 +195,10 @@ def test_a_partition_that_does_not_answer_holds_up_no_job_of_another(kraft_clien
     receipts, add, is_back, stop = [], JobLocks.add, threading.Event(), threading.Event()
 
     def note_receipts(locks, jobs):
-        receipts.extend(held.receipt.encode() for held in jobs if held.job.text == "stuck")
+        if stuck := [held.receipt.encode() for held in jobs if held.job.text == "stuck"]:
+            receipts.extend(stuck)
+            # Only now, because an acquire that accepts one of these would also confirm the stuck job's lock.
+            kraft_client.send_many(topics[1], list("abcde"))
         add(locks, jobs)
 
     async def ask_with_a_silent_leader(session, call, *more, **options):
@@ -211,7 +214,6 @@ def test_a_partition_that_does_not_answer_holds_up_no_job_of_another(kraft_clien
     monkeypatch.setattr(JobLocks, "add", note_receipts)
     monkeypatch.setattr(Session, "request", ask_with_a_silent_leader)
     kraft_client.send(topics[0], "stuck")
-    kraft_client.send_many(topics[1], list("abcde"))
     kraft_client.work(topics, handle, group=topics[0], concurrency=2, stop=stop)
     assert [*sorted(done[:5]), *done[5:]] == [*"abcde", "stuck"]
 
