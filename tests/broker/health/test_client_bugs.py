@@ -155,6 +155,15 @@ def test_a_bug_that_fails_a_connection_and_its_waiting_request_counts_once():
     assert node.bugs.count == 2
 
 
+def test_a_stored_exception_stays_in_health_while_it_fails_requests():
+    node = Node()
+    bug = raised(KeyError(), "api.http.app.f")
+    node.bugs.report(bug)
+    node.now_s += 2 * 3600
+    node.bugs.report(bug)
+    assert len(node.bugs.findings()) == 1
+
+
 def test_every_bug_stops_a_node_of_the_simulator_or_a_test():
     stops = []
     ClientBugs(1, stops.append, lambda: 0).report(raised(KeyError(), "api.http.app.f"))
