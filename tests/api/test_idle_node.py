@@ -1,6 +1,7 @@
 """A feature that a cluster does not use costs its nodes no memory, and is there at its first use."""
 
 import asyncio
+import errno
 import itertools
 import subprocess
 import sys
@@ -132,3 +133,11 @@ async def test_requests_that_arrive_together_load_their_routes_in_one_thread(tmp
         may_load.set()
         assert [answer.status for answer in await answers] == [200] * 5
     assert loads == [True]
+
+
+async def test_routes_that_have_failed_to_load_are_loaded_at_the_next_request(tmp_path, monkeypatch):
+    last_stage = Mock(side_effect=[OSError(errno.EMFILE, "Too many open files"), STAGES[-1]()])
+    monkeypatch.setattr("api.http.app.STAGES", (STAGES[0], last_stage))
+    async with group_cluster(tmp_path, size=1) as api:
+        assert (await api("GET", f"{C}/consumer-groups")).status >= 500
+        assert (await api("GET", f"{C}/consumer-groups")).status == 200

@@ -83,7 +83,12 @@ class Dispatcher:
             if self._loading is None:
                 self._loading = asyncio.get_running_loop().run_in_executor(None, self._later_stages[0])
             loading = self._loading
-            routes = await asyncio.shield(loading)
+            try:
+                routes = await asyncio.shield(loading)
+            except Exception:
+                if loading is self._loading:  # the cause may pass, as a lack of file descriptors does
+                    self._loading = None
+                raise
             if loading is self._loading:  # else another request has taken this stage meanwhile
                 self._loading = None
                 del self._later_stages[0]
