@@ -54,13 +54,10 @@ async def test_only_deletions_by_a_files_default_wait_for_the_statements(tmp_pat
             await node.admin(AlterBrokerConfigsRequest(broker_id=-1, changes=(change,)), timeout_s=10)
             assert logs[0].config.retention_ms == retention_ms
         monkeypatch.setattr(controller.Controller, "_unstored_defaults", unstored_defaults)
-        await until(lambda: node.image.file_defaults)
-
-        def has_expired() -> bool:
-            node.apply_retention()
-            return logs[0].log_start_offset == 101
-
-        await until(has_expired)
+        await until(lambda: logs[0].config.retention_ms == 1)
+        await node.shares.needed_records.update_all()  # the node's own next question may be five minutes away
+        node.apply_retention()
+        assert logs[0].log_start_offset == 101
 
 
 @pytest.mark.sampled(2)
