@@ -23,6 +23,7 @@ from broker.shares.calls import FoundLetter, ReadDeadLetters
 from broker.shares.context import ShareContext
 from broker.shares.letter_book import LetterBook
 from broker.steps import Pace, gather
+from runtime.background.backoff import poll_until
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
@@ -32,6 +33,12 @@ if TYPE_CHECKING:
 SEARCH_S: Final = 0.5
 """How long one call searches for waiting dead letters. What it has not searched counts as needed."""
 PAGE_S: Final = 1.0
+ARRIVAL_S: Final = 1.0
+"""How long `HasWaitingLetters` waits for letters that are on their way, and would arrive just after its answer.
+
+It is short, because an operator who leaves a topic that takes no letters must wait for all of it.
+"""
+POLL_S: Final = 0.05
 
 
 class Reason(IntEnum):
@@ -122,6 +129,8 @@ class NeedsOfQueues:
     async def has_waiting_letters(self, call: HasWaitingLetters) -> bool:
         """Raises RefusedError or OutcomeUnknownError if that is unknown. The next call then continues the search."""
         node = self._context.node
+        written_by_s = node.loop.time() + ARRIVAL_S
+        await poll_until(lambda: not self._has_dying_jobs(call.group_id), POLL_S, deadline_s=written_by_s)
         shard = self._context.groups.shard(call.group_id)
         group = shard.core.shares.groups.get(call.group_id)
         topic = node.image.topics.get(call.topic_id)
@@ -142,6 +151,10 @@ class NeedsOfQueues:
         if has_dead_jobs and not all(search.is_at_end for search in searches.values()):
             raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "that topic is offline, or is still being searched")
         return False
+
+    def _has_dying_jobs(self, group_id: str) -> bool:
+        group = self._context.groups.shard(group_id).core.shares.groups.get(group_id)
+        return group is not None and any(state.dying_count for state in _states_of(group))
 
     async def _search(
         self, group: "ShareGroup", partition: SharedPartition, deadline_s: float, *, rereads: bool = False

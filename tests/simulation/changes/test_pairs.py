@@ -120,6 +120,7 @@ def cases() -> list[Any]:
         (Pair("tiered", "trim", "untier"), "follower-absent"),
         (Pair("tiered-compacted", "trim", "uncompact"), "at-once"),
         (Pair("queue", "cancel", "queue_to_end"), "at-once"),
+        (Pair("faultless-queue", "cancel", "no_letters"), "at-once"),
     }
     found = []
     for number, case in enumerate(itertools.product(PAIRS, MODES), start=1):
@@ -136,6 +137,8 @@ def cases() -> list[Any]:
 @pytest.mark.parametrize(("pair", "mode"), cases())
 def test_a_pair_of_changes_ends_as_with_a_pause(pair, mode):
     seen = run(pair, mode)
+    if pair.second == "no_letters" and all(seen["outcomes"]):
+        assert not seen["settled"]["queue"]["dead_count"], "a letter waits in a topic that its queue has left (S37)"
     if pair.may_count_a_letter_as_lost:
         assert ended_count(seen) == ended_count(with_a_pause(pair))
     elif not pair.acts_later:
