@@ -18,7 +18,7 @@ from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
 from tests.api.http.harness.logins import basic
 from tests.api.kafka.harness.rights import CLOSED, allow, set_acls
-from tests.schedules.sites import HOUR_S, SchedulingSite, scheduling_site, text
+from tests.schedules.sites import HOUR_S, SchedulingSite, eventually, scheduling_site, text
 from tests.waiting import until
 
 
@@ -226,9 +226,19 @@ async def test_d6_simultaneous_calls_at_three_nodes_store_one_job_also_for_the_n
     async with scheduling_site(tmp_path, 3, ("default.replication.factor=3",)) as site:
         await site.create("t", replicas=3)
 
+        async def receipt_of(body, node):
+            """Return None if the call was refused, because it had waited for 2 s behind an equal one."""
+            url = site.cluster.url("/v3/clusters/-/topics/t/schedules", node=node)
+            async with site.cluster.client.post(url, json=body) as response:
+                document = await response.json()
+            if response.status == 503 and "is being delivered or changed" in document["message"]:
+                return None
+            assert response.status < 300, document
+            return document
+
         async def stored_count(nodes):
             bodies = [{"deduplication_id": str(at), "value": text(f"{at:02}"), "delay_s": 0} for at in range(24)]
-            calls = [site.http("POST", "/topics/t/schedules", json=body, node=at) for body in bodies for at in nodes]
+            calls = [eventually(partial(receipt_of, body, node)) for body in bodies for node in nodes]
             return sum(not receipt["is_duplicate"] for receipt in await asyncio.gather(*calls))
 
         await site.cancel("creates the coordinators")
