@@ -123,7 +123,7 @@ class AsyncClient(BaseClient):
         headers: Mapping[str, object] | None = None,
         partition: int | None = None,
         timestamp: int | None = None,
-        schema: bool = False,
+        schema: bool | str = False,
     ) -> Receipt:
         """Write one record exactly once, and return its partition and offset. `Client.send` explains the arguments.
 
@@ -135,7 +135,7 @@ class AsyncClient(BaseClient):
         return await self._parts.producer.send(topic, Message(value, key, headers, partition, timestamp), schema=schema)
 
     async def send_many(
-        self, topic: str, messages: Iterable[object] | AsyncIterable[object], *, schema: bool = False
+        self, topic: str, messages: Iterable[object] | AsyncIterable[object], *, schema: bool | str = False
     ) -> int:
         """Write many records in large requests, and return their number. See `Client.send_many`.
 
@@ -158,7 +158,7 @@ class AsyncClient(BaseClient):
         cron: str | None = None,
         timezone: str | dt.tzinfo | None = None,
         deduplication_id: str | None = None,
-        schema: bool = False,
+        schema: bool | str = False,
     ) -> Schedule:
         """Have the cluster write a record later, and never early. See `Client.schedule`."""
         message = ScheduledMessage(
@@ -167,7 +167,7 @@ class AsyncClient(BaseClient):
         return await scheduler.schedule(self._parts.session, topic, message, schema=schema)
 
     async def schedule_many(
-        self, topic: str, messages: Iterable[ScheduledMessage], *, schema: bool = False
+        self, topic: str, messages: Iterable[ScheduledMessage], *, schema: bool | str = False
     ) -> list[Schedule]:
         """Schedule many records in large requests, and return their schedules. See `Client.schedule_many`."""
         return await scheduler.schedule_many(self._parts.session, topic, messages, schema=schema)

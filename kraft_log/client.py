@@ -124,7 +124,7 @@ class Client(BaseClient):
         headers: Mapping[str, object] | None = None,
         partition: int | None = None,
         timestamp: int | None = None,
-        schema: bool = False,
+        schema: bool | str = False,
     ) -> Receipt:
         """Write one record exactly once, and return its partition and offset when all in-sync replicas have it on disk.
 
@@ -136,12 +136,14 @@ class Client(BaseClient):
         value, key, headers and timestamp are written, except for those that you pass here.
 
         Records with the same key go to the same partition, in the order of the calls, unless you choose a `partition`.
-        `timestamp` is in milliseconds since the epoch. With `schema`, a node encodes the value with the topic's latest
-        schema.
+        `timestamp` is in milliseconds since the epoch.
+
+        With `schema=True`, a node encodes the value with the latest schema of the subject `TOPIC-value`. To use the
+        latest schema of another subject, pass that subject's name as `schema`.
         """
         return run(self._parts.producer.send(topic, Message(value, key, headers, partition, timestamp), schema=schema))
 
-    def send_many(self, topic: str, messages: Iterable[object], *, schema: bool = False) -> int:
+    def send_many(self, topic: str, messages: Iterable[object], *, schema: bool | str = False) -> int:
         """Write many records in large requests, and return their number.
 
             mails = (Message("Welcome!", key=f"user-{number}") for number in range(1000))
@@ -169,7 +171,7 @@ class Client(BaseClient):
         cron: str | None = None,
         timezone: str | dt.tzinfo | None = None,
         deduplication_id: str | None = None,
-        schema: bool = False,
+        schema: bool | str = False,
     ) -> Schedule:
         """Have the cluster write a record later, and never early. Return when the schedule is stored.
 
@@ -196,7 +198,7 @@ class Client(BaseClient):
         return run(scheduler.schedule(self._parts.session, topic, message, schema=schema))
 
     def schedule_many(
-        self, topic: str, messages: Iterable[ScheduledMessage], *, schema: bool = False
+        self, topic: str, messages: Iterable[ScheduledMessage], *, schema: bool | str = False
     ) -> list[Schedule]:
         """Schedule many records in large requests, and return their schedules in the same order.
 

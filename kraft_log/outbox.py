@@ -34,7 +34,7 @@ from kraft_log.core.outbox.store import Failure, Found, Store
 from kraft_log.core.queues.handlers import enable_log
 from kraft_log.core.tracing import unsampled
 from kraft_log.errors import Unavailable
-from kraft_log.records import CancelOutcome, JobStatus, Message, to_bytes
+from kraft_log.records import CancelOutcome, JobStatus, Message, check_write_schema, to_bytes
 from kraft_log.tasks import _default_client
 
 if TYPE_CHECKING:
@@ -114,8 +114,8 @@ class Outbox:
 
         With `delay_s` or `at`, the row waits in the table until then, and later rows of its key overtake it.
 
-        With `schema=True` the value is encoded with the topic's schema when it is sent, and with a text it is encoded
-        with the schema of that subject. The default `schema_version` is the latest at that time.
+        `schema` is True or the name of a subject, as in `Client.send`. The value is encoded when the relay sends it.
+        The default `schema_version` is the latest at that time.
         """
         row = _new_row(topic, Message(value, key, headers), delay_s, at, schema, schema_version)
         row.insert(tx)
@@ -311,8 +311,7 @@ def _new_row(  # noqa: PLR0917 - the arguments of `send`, in their order
     schema: bool | str,  # noqa: FBT001 - as above
     version: int | None,
 ) -> NewRow:
-    if not isinstance(schema, bool | str) or schema == "":
-        raise TypeError(f"schema must be True, False or the name of a subject, not {schema!r}")
+    check_write_schema(schema)
     if version is not None and (not schema or type(version) is not int or version < 1):
         raise ValueError(f"schema_version must be a whole number from 1, and needs schema, not {version!r}")
     named = None if schema is False else Schema(f"{topic}-value" if schema is True else schema, version)

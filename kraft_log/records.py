@@ -14,6 +14,9 @@ from msgspec import Struct, field
 
 T = TypeVar("T")
 _decode_json: Final = msgspec.json.Decoder().decode
+_SCHEMA_MARK: Final = b"\0"
+_SCHEMA_PREFIX_BYTES: Final = 5
+"""A value that was encoded with a schema begins with the mark, and the schema's id in four bytes."""
 
 
 class Message(Struct, frozen=True):
@@ -131,11 +134,26 @@ class Record(Struct, gc=False):
         """
         content = b"null" if self.value is None else self.value
         if model is not Any and hasattr(model, "model_validate_json"):
-            return model.model_validate_json(content)
+            if _schema_advice(content) is None:
+                return model.model_validate_json(content)
+            model = Any  # this fails below, with the advice
         try:
             return _decode_json(content) if model is Any else msgspec.json.decode(content, type=model)
         except msgspec.DecodeError as error:
-            raise ValueError(f"the value at offset {self.offset} of {self.topic}-{self.partition}: {error}") from None
+            reason = _schema_advice(content) or error
+            raise ValueError(f"the value at offset {self.offset} of {self.topic}-{self.partition}: {reason}") from None
+
+
+def _schema_advice(content: bytes) -> str | None:
+    """Return how to read a value that has the prefix of a schema, or None for another value."""
+    if len(content) < _SCHEMA_PREFIX_BYTES or not content.startswith(_SCHEMA_MARK):
+        return None
+    if not (schema_id := int.from_bytes(content[1:_SCHEMA_PREFIX_BYTES])):
+        return None
+    return (
+        f"it is not JSON, but begins like a value that was encoded with the schema of id {schema_id}. To get such "
+        "values as JSON, pass schema=True to read, consume or work, or --decode to kraft work."
+    )
 
 
 class Job(Record, gc=False, kw_only=True):
@@ -261,6 +279,18 @@ def to_bytes(value: object) -> bytes | None:
 def to_document(value: object) -> bytes | None:
     """Convert a value to the JSON that a node encodes with a schema. A `str` becomes a JSON string, and bytes stay."""
     return _encode_json(value) if isinstance(value, str) else to_bytes(value)
+
+
+def check_write_schema(schema: object) -> None:
+    """Raise TypeError unless this is a valid argument `schema` of a call that writes."""
+    if not isinstance(schema, bool | str) or schema == "":
+        raise TypeError(f"schema must be True, False or the name of a subject, not {schema!r:.100}")
+
+
+def check_read_schema(schema: object) -> None:
+    """Raise TypeError unless this is a valid argument `schema` of a call that reads."""
+    if not isinstance(schema, bool):
+        raise TypeError(f"schema must be True or False, because each record names its own, not {schema!r:.100}")
 
 
 def to_headers(headers: Mapping[str, object] | None) -> list[Header]:

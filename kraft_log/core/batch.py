@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from kraft_log.core.producing.writers import to_entry
 from kraft_log.core.runtimes.runtime import Background
-from kraft_log.records import Job, Message, Receipt
+from kraft_log.records import Job, Message, Receipt, check_write_schema
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -53,7 +53,7 @@ class OpenBatch:
         headers: Mapping[str, object] | None = None,
         partition: int | None = None,
         timestamp: int | None = None,
-        schema: bool = False,
+        schema: bool | str = False,
     ) -> None:
         """Add a record to the batch, with the arguments of `Client.send`.
 
@@ -65,6 +65,7 @@ class OpenBatch:
         """
         if self._entries is None:
             raise RuntimeError("a batch takes records only inside its `with` block")
+        check_write_schema(schema)
         message = Message(value, key, headers, partition, timestamp)
         self._entries.append(to_entry(topic, message, schema=schema, is_traced=True))
 

@@ -32,6 +32,7 @@ from kraft_log.core.protocol.error_codes import OFFSET_OUT_OF_RANGE, RETRIABLE, 
 from kraft_log.core.protocol.retries import PAUSE_S
 from kraft_log.core.requests.session import CALLS, TOPIC_AGE_S
 from kraft_log.errors import Refused, Unavailable
+from kraft_log.records import check_read_schema
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -90,6 +91,7 @@ class Reader:
         follow: bool,
         schema: bool,
     ) -> None:
+        check_read_schema(schema)
         stored = Bookmark.parse(start) if isinstance(start, str) else None
         if stored is not None:
             start = stored.offsets = _offsets_within(stored, partition, others)
@@ -432,13 +434,13 @@ class Reader:
     async def _read_new(self) -> list[Record]:
         """Wait for the next records of any partition. This is how a reader with `follow` reads.
 
-        Partitions that were added to the topic are read too, unless the caller reads only some partitions.
+        Partitions that were added to the topic are read too, unless the caller reads only some partitions. All their
+        records are new, so the reader raises if some of them are deleted already.
         """
         if self._bookmark.covers_all:
             for partition in range(len(self._positions.offsets), await self._session.size(self._topic)):
                 self._positions.begin(partition, 0, range(NO_END))
                 self._bookmark.offsets[partition] = 0
-                self._unread.add(partition)
         elif self._warns_of_others:
             await self._warn_of_others(self._positions.offsets)
         was_early = bool(self._ahead)

@@ -74,7 +74,9 @@ class _LastHeaders:
 class BulkSend:
     """The state of one call of `send_many`."""
 
-    def __init__(self, session: Session, write_run: Callable[[Gathered], Awaitable[Writes]], *, schema: bool) -> None:
+    def __init__(
+        self, session: Session, write_run: Callable[[Gathered], Awaitable[Writes]], *, schema: bool | str
+    ) -> None:
         self.written_count = 0
         self.has_failed = False
         self._session = session

@@ -193,7 +193,7 @@ class PartitionWriter:
         size = 0
         count = 0
         for write in self._taken:
-            size += write.size * (2 if write.needs_schema else 1)  # they also share the request that has them in base64
+            size += write.size * (2 if write.schema else 1)  # they also share the request that has them in base64
             count += len(write.rows)
         return size, count
 

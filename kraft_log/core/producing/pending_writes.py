@@ -64,7 +64,8 @@ class PendingWrite(Struct, eq=False):
     rows: list[Row]
     size: int
     run: Run
-    needs_schema: bool
+    schema: bool | str
+    """The caller's argument `schema`, until the values are encoded. From then on it is False."""
     ended: Signal
     is_taken: bool = False
     """Whether the write has left the queue of its writer."""
@@ -113,16 +114,26 @@ def read_encoded(body: bytes, count: int) -> Encoded:
 
 
 async def apply_schema(session: Session, topic: str, candidates: Sequence[PendingWrite]) -> None:
-    """Have a node encode the values that need the topic's schema. A value that does not fit fails its write."""
-    writes = [write for write in candidates if write.needs_schema]
+    """Have a node encode the values that need a schema. A value that does not fit fails its write."""
+    writes_by_subject: dict[str, list[PendingWrite]] = {}
+    for write in candidates:
+        if write.schema:
+            subject = f"{topic}-value" if write.schema is True else write.schema
+            writes_by_subject.setdefault(subject, []).append(write)
+    for subject, writes in writes_by_subject.items():
+        await _encode(session, topic, subject, writes)
+
+
+async def _encode(session: Session, topic: str, subject: str, writes: Sequence[PendingWrite]) -> None:
     for write in writes:
-        write.needs_schema = False
+        write.schema = False
     documents = [row.value for write in writes for row in write.rows if row.value is not None]
     if not documents:
         return
     left_s = min(write.run.deadline_s for write in writes) - monotonic()
+    call = encoding_call(topic, documents, subject=subject)
     try:
-        answer = await session.request(encoding_call(topic, documents), timeout_s=left_s, _limits_whole_call=True)
+        answer = await session.request(call, timeout_s=left_s, _limits_whole_call=True)
         results = iter(read_encoded(answer.body, len(documents)).results)
     except KraftError as error:
         for write in writes:
@@ -135,7 +146,7 @@ async def apply_schema(session: Session, topic: str, candidates: Sequence[Pendin
             if (result := next(results)).data is not None:
                 row.value = result.data
             elif write.error is None:
-                message = f"a value does not fit the schema of topic {topic!r}: {result.error}"
+                message = f"a value does not fit the schema of subject {subject!r}: {result.error}"
                 write.error = Refused(message, 422, {"error_code": PAYLOAD, "message": message})
 
 

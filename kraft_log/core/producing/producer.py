@@ -27,7 +27,7 @@ from kraft_log.core.producing.write_rules import Identities
 from kraft_log.core.runtimes.runtime import Background
 from kraft_log.core.tracing import trace_headers, with_trace
 from kraft_log.errors import KraftError, Progress, Unavailable
-from kraft_log.records import Message, Receipt
+from kraft_log.records import Message, Receipt, check_write_schema
 
 if TYPE_CHECKING:
     from kraft_log.core.producing.bulk_send import Gathered, Writes
@@ -109,8 +109,10 @@ class Producer:
         self._dispatcher = Dispatcher(session)
         self._topics: dict[str, _Topic] = {}
 
-    async def send(self, name: str, message: Message, *, schema: bool) -> Receipt:
+    async def send(self, name: str, message: Message, *, schema: bool | str) -> Receipt:
         """Write one message to the topic `name`, and wait for its outcome. This implements `Client.send`."""
+        if schema is not False:
+            check_write_schema(schema)
         row, partition = to_row(message, schema=schema)
         if trace := trace_headers():
             row.headers = with_trace(row.headers, trace)
@@ -142,8 +144,11 @@ class Producer:
             raise write.error
         return Receipt(name, writer.partition, write.first_offset)
 
-    async def send_many(self, name: str, messages: Iterable[object] | AsyncIterable[object], *, schema: bool) -> int:
+    async def send_many(
+        self, name: str, messages: Iterable[object] | AsyncIterable[object], *, schema: bool | str
+    ) -> int:
         """Write all messages to the topic `name`, and return their number. This implements `Client.send_many`."""
+        check_write_schema(schema)
         if isinstance(messages, str | bytes | bytearray | Mapping):
             raise TypeError(f"send_many would send each element of this {type(messages).__name__}: use send, or a list")
         bulk = BulkSend(self._session, partial(self.write_run, self._topic(name), schema=schema), schema=schema)
@@ -169,7 +174,7 @@ class Producer:
         await bulk.write()
         return bulk.written_count
 
-    async def write_run(self, topic: _Topic, gathered: Gathered, *, schema: bool) -> Writes:
+    async def write_run(self, topic: _Topic, gathered: Gathered, *, schema: bool | str) -> Writes:
         """Write the rows to their partitions at the same time, and wait until each partition has an outcome.
 
         The failure of a partition is not raised, but is in its write's `error`.

@@ -17,7 +17,7 @@ MAY_WRAP_VALUES: Final = (Message, Record, ScheduledMessage, list, tuple)
 """The types that `to_row` must look into. An object of any other type is a record's value as it is."""
 
 
-def to_row(message: Message, *, schema: bool) -> tuple[Row, int | None]:
+def to_row(message: Message, *, schema: bool | str) -> tuple[Row, int | None]:
     """Return the record that a request carries for a message, and the partition if the message names one.
 
     If the message's value is itself a `Message` or a `Record`, that one is written, and each field that the outer

@@ -21,7 +21,7 @@ from kraft_log.core.producing.writers import to_entry
 from kraft_log.core.protocol.foreign_answers import check_receipts
 from kraft_log.core.requests.session import CALLS
 from kraft_log.errors import Progress, Refused, Unavailable
-from kraft_log.records import Message, Schedule, ScheduledMessage
+from kraft_log.records import Message, Schedule, ScheduledMessage, check_write_schema
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -31,14 +31,16 @@ if TYPE_CHECKING:
 PAGE_SCHEDULES: Final = 500
 
 
-async def schedule(session: Session, topic: str, message: ScheduledMessage, *, schema: bool) -> Schedule:
+async def schedule(session: Session, topic: str, message: ScheduledMessage, *, schema: bool | str) -> Schedule:
+    check_write_schema(schema)
     call = CALLS.create_schedule(topic, {})._replace(body=_encode(message, schema=schema))
     return _stored(topic, message, await ask_once(session, call))
 
 
 async def schedule_many(
-    session: Session, topic: str, messages: Iterable[ScheduledMessage], *, schema: bool
+    session: Session, topic: str, messages: Iterable[ScheduledMessage], *, schema: bool | str
 ) -> list[Schedule]:
+    check_write_schema(schema)
     stored: list[Schedule] = []
     written_count = doubtful_count = 0
 
@@ -69,7 +71,9 @@ async def schedule_many(
     return stored
 
 
-def _requests(messages: Iterable[ScheduledMessage], *, schema: bool) -> Iterator[list[tuple[ScheduledMessage, bytes]]]:
+def _requests(
+    messages: Iterable[ScheduledMessage], *, schema: bool | str
+) -> Iterator[list[tuple[ScheduledMessage, bytes]]]:
     """Yield the messages of each request, each message with its JSON."""
     entries: list[tuple[ScheduledMessage, bytes]] = []
     ids: set[str] = set()
@@ -132,7 +136,7 @@ class ScheduleReader:
         ]
 
 
-def _encode(message: ScheduledMessage, *, schema: bool) -> bytes:
+def _encode(message: ScheduledMessage, *, schema: bool | str) -> bytes:
     """Return a schedule as the JSON of a request. Raises TypeError or ValueError for an invalid message."""
     if not isinstance(message, ScheduledMessage):
         raise TypeError(f"schedule_many takes ScheduledMessage objects, not a {type(message).__name__}")

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from kraft_log.records import Message
 
 
-def to_entry(topic: str, message: Message, *, schema: bool, is_traced: bool = False) -> AtomicBatchRequestEntry:
+def to_entry(topic: str, message: Message, *, schema: bool | str, is_traced: bool = False) -> AtomicBatchRequestEntry:
     """Convert a message to an entry of an atomic batch. Raises TypeError or ValueError for an invalid message.
 
     With `is_traced`, the entry gets the headers of the caller's trace.
@@ -34,9 +34,10 @@ def to_entry(topic: str, message: Message, *, schema: bool, is_traced: bool = Fa
     if row.value is not None and schema:
         # The text goes into the request as it is, so it must be one JSON document. Data without a type is encoded.
         try:
-            entry["value"] = {"data": msgspec.json.decode(row.value, type=msgspec.Raw)}
+            document = msgspec.json.decode(row.value, type=msgspec.Raw)
         except msgspec.DecodeError as error:
-            raise ValueError(f"with schema=True bytes must be JSON: {error}") from None
+            raise ValueError(f"with a schema, bytes must be JSON: {error}") from None
+        entry["value"] = {"data": document} if schema is True else {"data": document, "subject": schema}
     elif row.value is not None:
         entry["value"] = _binary(row.value)
     if row.key is not None:
