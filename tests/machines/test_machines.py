@@ -106,7 +106,7 @@ def test_restarts_and_replaced_disks_and_machines_fail_no_request(follow):
     has_its_data = "grep -rqa 'kafka 0' $HOSTS/kafka2/lib/kraft"
     printed = follow(
         commands("Install"),
-        "touch kraft_log-0.16.0-py3-none-any.whl",
+        "touch kraft_log-0.17.0-py3-none-any.whl",
         under_load(
             commands("Rolling upgrade"),
             commands("Replace a disk"),
@@ -136,7 +136,7 @@ def test_one_host_grows_to_three_which_are_replaced_moved_lost_and_recovered(fol
     count = "kraft consume orders --from-beginning | grep -c hello"
     printed = follow(
         commands("Install").replace("kafka1,kafka2,kafka3", "kafka1").replace("kafka1 kafka2 kafka3", "kafka1"),
-        "touch kraft_log-0.16.0-py3-none-any.whl",
+        "touch kraft_log-0.17.0-py3-none-any.whl",
         under_load(
             commands("From one host to three"),
             "while kraft status | grep Keeping; do sleep 0.5; done",
@@ -186,7 +186,7 @@ def test_an_upgrade_from_the_last_release_fails_no_request(follow, tmp_path):
         "kraft doctor",
         timeout_s=560,
     )
-    assert re.search(r"^versions .* metadata version 15 of", printed, re.MULTILINE), "the last release had formed it"
+    assert re.search(r"^versions .* metadata version 16 of", printed, re.MULTILINE), "the last release had formed it"
     assert "The cluster has the latest metadata version" in printed
     assert "each written and read once" in printed
 

@@ -26,6 +26,9 @@ RELEASED = {
         UNCOUNTED_RETRIES
         RENEWING_ACQUIRES
     """,
+    17: """
+        KNOWN_OUTCOMES
+    """,
 }
 DECLARED = {name: version for name, version in vars(features).items() if name.isupper()}
 

@@ -9,7 +9,7 @@ periodic tasks with their declared settings, and a long backlog of one key. The 
 eleventh adds a partition with an accepted loss, and the position of the scrub. The twelfth adds a protected topic
 that deletes its finished jobs. The thirteenth has the same as the twelfth. The fourteenth adds settings of Kafka
 4.4, on a topic and on the cluster. The fifteenth has the same as the fourteenth. The sixteenth adds an exported
-folder.
+folder. The seventeenth adds an outbox, references of jobs, the position of a read, and an exported Parquet folder.
 """
 
 import contextlib
@@ -43,7 +43,7 @@ from tests.waiting import wait_until
 pytestmark = pytest.mark.sampled(1, rest="regression")  # the latest format, so that the fast tests share one cluster
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
-FORMATS = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16)
+FORMATS = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17)
 LAST_FORMAT_IN_CI = pytest.param(FORMATS[-1], marks=pytest.mark.ci)
 NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {
     4: record_batches.Producer(2, 0, 117),
@@ -59,6 +59,7 @@ NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117))
     14: record_batches.Producer(222126000, 0, 117),
     15: record_batches.Producer(523104002, 0, 117),
     16: record_batches.Producer(897279001, 0, 117),
+    17: record_batches.Producer(386964001, 0, 117),
 }
 """Where the last producer of orders-0 stopped, by format."""
 
@@ -71,6 +72,7 @@ class Released:
         with tarfile.open(Path(__file__).with_name(f"format-{number}.tar.xz")) as archive:
             extract_all(archive, folder)
         self.manifest: dict[str, Any] = json.loads((folder / "manifest.json").read_text(encoding="utf-8"))
+        self.number = number
         self.data = folder / "kraft-data"
         self.next_in_orders = NEXT_IN_ORDERS[number]
         segments = sorted(self.data.glob("node-1/data/state-0.*/*.log"))
@@ -141,7 +143,8 @@ def test_every_record_is_there(released):
 
 
 def test_s37_a_cluster_of_any_release_is_raised_to_the_version_whose_retention_waits(released):
-    assert json.loads(released.kraft("cluster", "version", "--format", "json"))["version"] == 15
+    stored_version = released.number - 1  # of the formats that need no raise
+    assert json.loads(released.kraft("cluster", "version", "--format", "json"))["version"] == max(15, stored_version)
 
 
 def assert_records_are_whole(released: Released, names: list[str]) -> None:
@@ -447,6 +450,39 @@ def test_x1_an_exported_folder_continues_without_a_doubled_or_missing_record(sta
     files = (folder / export["topic"]).glob("*.ndjson")
     values = [json.loads(line)["value"] for file in files for line in file.read_text().splitlines()]
     assert sorted(values) == sorted(f"row {row}" for row in range(export["records"]))
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("number", [*FORMATS[16:-1], LAST_FORMAT_IN_CI])
+def test_x1_an_exported_parquet_folder_continues_as_one_table(started, number):
+    parquet = pytest.importorskip("pyarrow.parquet")
+    released = started(number)
+    table = released.manifest["table"]
+    folder = released.data.parent / table["folder"]
+    options = ("--drain", "--format", "parquet", "--to", str(folder))
+    released.kraft("consume", table["topic"], "-g", table["group"], *options)
+    assert sorted(parquet.read_table(folder / table["topic"])["id"].to_pylist()) == table["ids"]
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("number", [*FORMATS[16:-1], LAST_FORMAT_IN_CI])
+def test_an_outbox_sends_its_rows_and_stored_references_and_positions_work(started, number, monkeypatch):
+    pytest.importorskip("sqlalchemy")
+    released = started(number)
+    stored, address = released.manifest["outbox"], f"127.0.0.1:{released.http_port}"
+    monkeypatch.chdir(released.data.parent)
+    monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", address)
+    Path("shop.py").write_text(stored["module"])
+
+    def run(code: str) -> list[str]:
+        return subprocess.check_output([sys.executable, "-c", f"from shop import *; {code}"], text=True).split()
+
+    run("outbox.relay(drain=True)")
+    assert sorted(released.kraft("work", "--tasks", "shop:notes", "--drain").split()) == stored["printed"]
+    refs = [stored["refs"][name] for name in stored["states"]]
+    assert run(f"print(*(outbox.state(ref).state for ref in {refs}))") == list(stored["states"].values())
+    with kraft_log.Client(address) as kraft:
+        assert [record.text for record in kraft.read("events", start=stored["position"])] == stored["events"]
 
 
 @pytest.mark.long

@@ -156,16 +156,12 @@ def test_q1_q2_q5_a_queue_keeps_its_jobs_through_the_upgrade(
     for _ in range(2):
         ask(one, "POST", "/topics/jobs/partitions/0/records", JOB)
     cancels = [{"ref": written_ref("jobs", 0, ends[0] + index, b"job")} for index in (1, 0)]
-    unreached = {"topic_name": "jobs", "partition_id": 0, "offset": ends[0] + 1, "delivery_count": 0}
     ends[0] += 2
-    # The previous release would not know these cancels, so none is accepted while it may come back.
-    assert "metadata version" in ask(one, "POST", f"{paths[0]}/jobs:cancel-ref", cancels[0], status=(400,))["message"]
-    assert "not reached" in ask(one, "POST", f"{paths[0]}/jobs:cancel", unreached, status=(409,))["message"]
+    for path in paths:
+        assert [ask(one, "POST", f"{path}/jobs:cancel-ref", body)["result"] for body in cancels] == ["cancelled"] * 2
     cluster.kraft("cluster", "upgrade")
     for node in one, two, three:
         wait_until(lambda node=node: ask(node, "GET", "/metadata-version")["version"] == LATEST_METADATA_VERSION)
-    for path in paths:
-        assert [ask(one, "POST", f"{path}/jobs:cancel-ref", body)["result"] for body in cancels] == ["cancelled"] * 2
     work()
     for node in one, two, three:
         restart(node, how=signal.SIGKILL)
