@@ -13,6 +13,7 @@ from kraft_log._hints import lists_keywords
 from kraft_log.api import AsyncApi
 from kraft_log.core.access.settings import BaseClient
 from kraft_log.core.batch import OpenBatch, check_commit
+from kraft_log.core.consuming.holders import TaskHolder
 from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, Reading
 from kraft_log.core.consuming.member import ClientMember, check_max_records, checked_wait_s
 from kraft_log.core.consuming.reader import Item, Pages, Reader
@@ -348,11 +349,11 @@ class AsyncConsumer:
     def __init__(self, member: ClientMember) -> None:
         """Do not create a consumer yourself, but call `AsyncClient.consume`."""
         self._member = member
-        self._holder: _Holder | None = None
+        self._holder: TaskHolder | None = None
 
     async def __aenter__(self) -> Self:
         """Join the group."""
-        await self._member.enter()
+        await self._member.enter(TaskHolder.current())
         return self
 
     async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
@@ -367,11 +368,12 @@ class AsyncConsumer:
         """Mark the previous record as finished, and wait for the next record. A cancelled wait loses no record.
 
         The previous record is not finished, but comes again, if the task that asked for it was cancelled or has failed.
+        A read-ahead, which runs this in a task while you handle the previous record, raises RuntimeError.
         """
-        self._holder = _Holder.current(self._holder)
+        self._holder = TaskHolder.current(self._holder)
         return self._next(self._holder)
 
-    async def _next(self, holder: _Holder | None) -> Record:
+    async def _next(self, holder: TaskHolder | None) -> Record:
         if (record := await self._poll(math.inf, holder)) is None:
             raise StopAsyncIteration
         return record
@@ -383,13 +385,12 @@ class AsyncConsumer:
 
     def poll(self, timeout_s: float | dt.timedelta) -> Coroutine[Any, Any, Record | None]:
         """Await this for the next record, or None if none comes within `timeout_s`. See `Consumer.poll`."""
-        self._holder = _Holder.current(self._holder)
+        self._holder = TaskHolder.current(self._holder)
         return self._poll(checked_wait_s("timeout_s", timeout_s), self._holder)
 
-    async def _poll(self, timeout_s: float, holder: _Holder | None) -> Record | None:
-        # This may run in a task of its own, after the task that has asked has failed at its last record.
-        is_abandoned = holder is not None and (holder.has_failed() or holder.is_being_cancelled())
-        if not is_abandoned and (record := self._member.take_at_once(None, holder)) is not None:
+    async def _poll(self, timeout_s: float, holder: TaskHolder | None) -> Record | None:
+        # This may run in a task of its own, while the task that has asked handles its last record, or has failed at it.
+        if (holder is None or holder.is_waiting()) and (record := self._member.take_at_once(None, holder)) is not None:
             return record
         return await self._member.take_one(timeout_s=timeout_s, holder=holder)
 
@@ -415,18 +416,18 @@ class _Loop:
 
     def __init__(self, member: ClientMember) -> None:
         self._member = member
-        self._holder: _Holder | None = None
+        self._holder: TaskHolder | None = None
 
     def __aiter__(self) -> Self:
         self._member.end_loop()
         return self
 
     def __anext__(self) -> Coroutine[Any, Any, Record]:
-        self._holder = _Holder.current(self._holder)
+        self._holder = TaskHolder.current(self._holder)
         return self._next(self._holder)
 
-    async def _next(self, holder: _Holder | None) -> Record:
-        if (record := self._member.take_at_once(self, holder)) is not None:
+    async def _next(self, holder: TaskHolder | None) -> Record:
+        if (holder is None or holder.is_waiting()) and (record := self._member.take_at_once(self, holder)) is not None:
             return record
         if (record := await self._member.take_one(holder=holder, loop=self)) is None:
             raise StopAsyncIteration
@@ -447,58 +448,13 @@ class _Batches:
         return self
 
     def __anext__(self) -> Coroutine[Any, Any, list[Record]]:
-        return self._next(_Holder.current())
+        return self._next(TaskHolder.current())
 
-    async def _next(self, holder: _Holder | None) -> list[Record]:
+    async def _next(self, holder: TaskHolder | None) -> list[Record]:
         records = await self._member.take(self._max_records, fill_s=self._wait_s, holder=holder, loop=self._loop)
         if not records:
             raise StopAsyncIteration
         return records
-
-
-class _Holder:
-    """The task that has asked a consumer for records, as `member.Holder` describes it."""
-
-    __slots__ = ("_cancellations_count", "_task")
-
-    def __init__(self, task: asyncio.Task[Any]) -> None:
-        self._task = task
-        self._cancellations_count = task.cancelling()
-
-    @classmethod
-    def current(cls, last: Self | None = None) -> Self | None:
-        """Return the calling task, or None outside of a task. That is `last` itself if nothing has changed since.
-
-        Call it before the coroutine is awaited, because `asyncio.wait_for` may run the coroutine in another task.
-        """
-        try:
-            task = asyncio.current_task()
-        except RuntimeError:  # another thread prepares the coroutine for `run_coroutine_threadsafe`
-            return None
-        if last is not None and last.is_unchanged(task):
-            return last
-        return None if task is None else cls(task)
-
-    def is_unchanged(self, task: asyncio.Task[Any] | None) -> bool:
-        """Whether this is that task, and it has as many cancellations as when it asked."""
-        return task is self._task and self._task.cancelling() == self._cancellations_count
-
-    def has_failed(self) -> bool:
-        task = self._task
-        return task.done() and (task.cancelled() or self._was_cancelled() or task.exception() is not None)
-
-    def is_being_cancelled(self) -> bool:
-        return self._was_cancelled() and self._task is not asyncio.current_task()
-
-    def is_interrupted(self) -> bool:
-        return self._was_cancelled() or not (self._task.done() or self._task is asyncio.current_task())
-
-    def error(self) -> BaseException | None:
-        return self._task.exception() if self._task.done() and not self._task.cancelled() else None
-
-    def _was_cancelled(self) -> bool:
-        """Whether the task was cancelled since it asked, even if it has caught the `CancelledError`."""
-        return self._task.cancelling() > self._cancellations_count
 
 
 class AsyncBatch(OpenBatch):

@@ -119,9 +119,14 @@ class HeldRecords:
             self._skipped.setdefault(partition, []).append(first)
 
     def take(self, count: int, *, takes_fewer: bool) -> Sequence[Run]:
-        """Hand out the next `count` records, or with `takes_fewer` as many as there are. The result may be empty."""
+        """Hand out the next `count` records, or with `takes_fewer` as many as there are. The result may be empty.
+
+        Raises RuntimeError if records are in hand, because another caller has taken them since this one's `finish`.
+        """
         with self._mutex:
             polled = self.polled
+            if self._in_hand:
+                raise RuntimeError("two tasks or threads wait for the records of one consumer: give each a consumer")
             if not polled or (self._must_release and not self.awaits_commit):
                 return ()
             taken: list[Run] = []

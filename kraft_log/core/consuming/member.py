@@ -4,6 +4,8 @@ Invariants:
 - Only records that the application has finished are committed. Python can't tell a `break` from an exception that was
   caught around the loop, so the records that a loop has left in hand are not finished. No record
   is committed from inside a call that still holds its output in memory (`gathering.py`).
+- A request for more records is refused if the records in hand may still be in use, as far as the member can see that:
+  in a read-ahead by a task (`holders.py`) or by a pool of threads.
 - No record is skipped. The instance moves its position past every record that it sends. So the member drops a polled
   record only if that position is given up too: when the instance or the partition is lost, or the coordinator has
   rewound the position. `instance.py` says what becomes of the records of a lost answer.
@@ -16,8 +18,10 @@ from __future__ import annotations
 import contextlib
 import math
 import os
+import sys
 import weakref
-from typing import TYPE_CHECKING, Final, Protocol
+from threading import get_ident
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kraft_log._clock import monotonic, present_clock
 from kraft_log._durations import in_seconds
@@ -26,6 +30,7 @@ from kraft_log.core.consuming.instance import Instance
 from kraft_log.core.consuming.member_notices import Notices
 from kraft_log.core.consuming.runs import records_of
 from kraft_log.core.producing.gathering import check_not_gathering, gathering_call
+from kraft_log.core.producing.rows import application_level
 from kraft_log.core.protocol.error_codes import (
     DAMAGED,
     INSTANCE_NOT_FOUND,
@@ -70,6 +75,12 @@ LAST_COMMIT_S: Final = 20.0
 """How long it tries to commit while nodes answer, as when a new coordinator loads. Kubernetes kills after 30 s."""
 _NEEDS_NEW_INSTANCE: Final = frozenset({INSTANCE_NOT_FOUND, TOPIC_NOT_FOUND})
 """The errors of a poll or a commit after which the member joins again. A new instance waits for a missing topic."""
+_POOL_MODULES: Final = ("concurrent.futures.thread", "multiprocessing.pool")
+_READ_AHEAD: Final = (
+    "the consumer can't read ahead, or serve several tasks or threads at once: this request would commit the last "
+    "record, whose handling may still fail. Ask for the next record where you have handled the last one, or call "
+    "commit() first. To handle several records at a time, use batches(). In asyncio, use AsyncClient."
+)
 _members: Final[weakref.WeakSet[ClientMember]] = weakref.WeakSet()
 
 
@@ -96,8 +107,23 @@ def check_max_records(max_records: int) -> None:
         raise ValueError(f"max_records must be a whole number from 1 on, not {max_records!r}")
 
 
+def _is_called_by_pool() -> bool:
+    """Whether a pool of threads calls the consumer itself, as in `submit(next, records)`, for another thread."""
+    caller = sys._getframe(application_level() - 1)  # noqa: SLF001 - inspect does the same, and is slow to import
+    return caller.f_globals.get("__name__") in _POOL_MODULES
+
+
 class Holder(Protocol):
     """The task that has asked for records. Threads have no holder, because Python does not say how a thread ended."""
+
+    def may_finish(self, previous: Any, owner: Any) -> bool:
+        """Whether this task's request shows that the holder `previous` is done with its records.
+
+        `owner` is the holder that has entered the block.
+        """
+
+    def note_delivery(self) -> None:
+        """Note that the task's request has got its records."""
 
     def has_failed(self) -> bool:
         """Whether the task has ended by an exception or a cancellation."""
@@ -106,7 +132,7 @@ class Holder(Protocol):
         """Whether the task was cancelled, and is not the task that calls this method. It may still be cleaning up."""
 
     def is_interrupted(self) -> bool:
-        """Whether the task was cancelled, or is still running and is not the task that calls this method."""
+        """Whether the task was cancelled, may not have seen its records, or still runs and is not the calling task."""
 
     def error(self) -> BaseException | None:
         """Return the exception that has ended the task, or None. A cancellation is no error."""
@@ -147,11 +173,14 @@ class ClientMember:
         self._held = held or HeldRecords(auto_commit=auto_commit)
         self._instance = Instance(cluster, reading, self._held.positions)
         self._holder: Holder | None = None
+        self._owner: Holder | None = None
+        self._owner_thread = 0
         self._loop: object = None
         """The iterator of the loop that has taken the records in hand, or None if no loop has taken them."""
         self._lent: Iterator[Record] = iter(())
         """The next records, which the caller of the last `take_one` gets until `_lent_until_s` on `_clock`."""
         self._lent_until_s = -math.inf
+        self._lent_thread = 0
         self._clock = present_clock()
         _members.add(self)
         self._step: Background[None] | None = None
@@ -183,13 +212,15 @@ class ClientMember:
 
     # ---- entering and leaving
 
-    async def enter(self) -> None:
-        """Join the group; raises KraftError."""
+    async def enter(self, owner: Holder | None = None) -> None:
+        """Join the group; raises KraftError. `owner` is the task that enters the block."""
         if self._has_entered:
             raise RuntimeError("a consumer can be used in only one `with` block: call consume again")
         for topic in self._reading.topics:
             await self._cluster.size(topic)  # a member of a misspelt topic would wait for ever
         self._has_entered = True
+        self._owner = owner
+        self._owner_thread = get_ident()
         try:
             await Background(self.runtime, self._join_alone()).result()
             self.runtime.spawn(self._keep_alive())
@@ -255,8 +286,9 @@ class ClientMember:
 
         Usually the caller is the one that took the last record, and the next record is waiting.
         """
-        is_usual = loop is self._loop and holder is self._holder and self._clock() < self._lent_until_s
-        return next(self._lent, None) if is_usual and not gathering_call.get() else None
+        if loop is not self._loop or holder is not self._holder or get_ident() != self._lent_thread:
+            return None
+        return next(self._lent, None) if self._clock() < self._lent_until_s and not gathering_call.get() else None
 
     async def take_one(
         self, *, timeout_s: float = math.inf, holder: Holder | None = None, loop: object = None
@@ -265,6 +297,7 @@ class ClientMember:
         if not (runs := await self.take_runs(timeout_s=timeout_s, holder=holder, loop=loop)):
             return None
         [record] = records_of(runs)
+        self._lent_thread = 0 if self._serves_pool() else get_ident()
         self._lent = self._held.lend()
         self._clock = present_clock()
         until_s = self._instance.confirmed_s + CONFIRMED_S
@@ -296,8 +329,12 @@ class ClientMember:
         cluster raises an error and is not mistaken for an empty topic.
 
         `loop` is the iterator of the calling loop. Records that another loop has left in hand come again.
+
+        Raises RuntimeError for a read-ahead, and leaves the records in hand.
         """
         self._check_entered()
+        if self._left.is_set():  # a task that was made in the block may begin only now
+            return ()
         if self._auto_commit and not self._held.is_in_batch:
             check_not_gathering()
         if self._holder is not None:
@@ -306,6 +343,14 @@ class ClientMember:
             self.end_loop()
             self._loop = loop
         held = self._held
+        if self._reads_ahead(holder):
+            if holder is not None:
+                await self.runtime.sleep(0)  # an eager task begins before its maker can wait for it
+                self._put_back_abandoned()
+            if self._left.is_set():
+                return ()
+            if self._reads_ahead(holder):
+                raise RuntimeError(_READ_AHEAD)
         held.finish()
         now_s = monotonic()
         if holder is not None and now_s >= self._commit_due_s:
@@ -315,8 +360,7 @@ class ClientMember:
         # Nearly every call finds its records waiting, and is spared the cost of the loop below.
         is_usual = not (self.is_stopped or held.must_release) and self._is_confirmed(now_s)
         if is_usual and (records := held.take(count, takes_fewer=False)):
-            self._holder = holder
-            return records
+            return self._hand_over(records, holder)
         deadline_s = now_s + timeout_s
         filled_s = math.inf
         has_stepped = False
@@ -325,14 +369,27 @@ class ClientMember:
                 break
             filled_s = min(filled_s, now_s + fill_s) if held.polled else math.inf
             if self._is_confirmed(now_s) and (records := held.take(count, takes_fewer=now_s >= filled_s)):
-                self._holder = holder
-                return records
+                return self._hand_over(records, holder)
             if has_stepped and now_s >= deadline_s and not (awaits_answer and self._step is not None):
                 break
             has_stepped = True
             await self._await_step(min(deadline_s, filled_s), may_wait=now_s < deadline_s or awaits_answer)
             now_s = monotonic()
         return ()
+
+    def _reads_ahead(self, holder: Holder | None) -> bool:
+        """Whether the application may still be handling the records in hand, although it asks for more."""
+        is_doubtful = self._serves_pool() if holder is None else not holder.may_finish(self._holder, self._owner)
+        return is_doubtful and bool(self._held.in_hand)
+
+    def _serves_pool(self) -> bool:
+        return get_ident() != self._owner_thread and _is_called_by_pool()
+
+    def _hand_over(self, records: Sequence[Run], holder: Holder | None) -> Sequence[Run]:
+        self._holder = holder
+        if holder is not None:
+            holder.note_delivery()
+        return records
 
     async def _await_step(self, until_s: float, *, may_wait: bool) -> None:
         """Start the background work for the next records unless it runs, wait briefly, and raise its error."""

@@ -92,6 +92,21 @@ def test_retention_ends_a_position_only_if_it_deletes_unread_records(kraft, topi
 
 
 @pytest.mark.ci
+def test_a_running_read_reports_the_deleted_records_of_an_added_partition(kraft, topic):
+    write(kraft, topic, "old ", [1])
+    records = kraft.read(topic, follow=True)
+    take(records, 1)
+    grow(kraft, topic, 2)
+    write(kraft, topic, "new ", [0, 10])
+    kraft.api.trim_partition(topic, 1, {"before_offset": 5})
+    with pytest.raises(Refused) as running:
+        next(records)
+    with pytest.raises(Refused) as resumed:
+        next(kraft.read(topic, start=records.position))
+    assert running.value.details["earliest_offset"] == resumed.value.details["earliest_offset"] == 5
+
+
+@pytest.mark.ci
 async def test_a_position_is_refused_after_a_start_from_an_old_copy_but_not_after_a_restart(tmp_path: Path):
     cluster = RealCluster(tmp_path / "cluster", 1, http=HttpSettings())
 
