@@ -75,6 +75,8 @@ class HostOptions(Struct, frozen=True, kw_only=True):
     prints_json: bool
     topics: tuple[str, ...] = ()
     """The topics that the command names. Without any, a worker of tasks reads all topics of its queue."""
+    group: str = ""
+    """The group that the command names. A worker of tasks has the group of its queue instead."""
     runs_relay: bool = False
     drains_relay: bool = False
     """Whether the process sends the outbox's rows before it reports that it is ready, and none afterwards."""
@@ -196,8 +198,10 @@ class _Host:
         runner: asyncio.Runner,
         options: HostOptions,
         *,
+        group: str,
         sends_lines: bool,
     ) -> None:
+        self._group = group
         self._function = function
         self._is_async = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
         self._link = link
@@ -252,7 +256,8 @@ class _Host:
     def _read_all(self) -> None:
         try:
             for messages in read_messages(self._link):
-                _report_failures([message for message in messages if isinstance(message, ReportFailure)])
+                failures = [message for message in messages if isinstance(message, ReportFailure)]
+                _report_failures(failures, self._group)
                 now_s = monotonic()
                 self._start(
                     [_RunningJob(start.number, start.job, now_s) for start in messages if isinstance(start, StartJob)]
@@ -318,7 +323,7 @@ class _Host:
 
     def _begin(self, running: _RunningJob) -> JobOutcome | Awaitable[object]:
         """Call the function. All parts of a delivery run in one context, which no other job sees."""
-        running.scope = open_scope(running.job)
+        running.scope = open_scope(running.job, self._group)
         return call_function(self._function, running.job)
 
     def _await(self, running: _RunningJob, result: JobOutcome | Awaitable[object], context: Context) -> None:
@@ -377,11 +382,11 @@ class _Host:
             self._link.sendall(frame_of(message))
 
 
-def _report_failures(failures: list[ReportFailure]) -> None:
+def _report_failures(failures: list[ReportFailure], group: str) -> None:
     """Report the failures before any further job begins, because that job may crash this process too."""
     for failure in failures:
         context = copy_context()
-        if (scope := context.run(open_scope, failure.job)) is not None:
+        if (scope := context.run(open_scope, failure.job, group)) is not None:
             context.run(scope.end_after_loss, failure.problem)
     if failures:
         flush_reports()
@@ -571,9 +576,10 @@ def main() -> None:
                 "or KRAFT_BOOTSTRAP_SERVER",
                 client,
             )
+        group = options.group if declaration is None else declaration.name
         # With a factory, the loop does not become the thread's current loop, which a blocking function might close.
         with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
-            _Host(function, link, runner, options, sends_lines=sends_lines).serve(ready)
+            _Host(function, link, runner, options, group=group, sends_lines=sends_lines).serve(ready)
 
 
 if __name__ == "__main__":

@@ -216,6 +216,7 @@ def work(
         is_quiet=invocation.quiet,
         prints_json=invocation.is_machine_readable,
         topics=named_topics,
+        group=group_id,
     )
     tasks: list[partial[None]] = []
     if function is not None:

@@ -84,13 +84,14 @@ class Handler(Protocol):
 class FunctionHandler:
     """Calls a function for each job, in a thread or a task of `runtime`."""
 
-    def __init__(self, function: Callable[[Job], object], runtime: Runtime, *, accepts_late: bool) -> None:
+    def __init__(self, function: Callable[[Job], object], runtime: Runtime, group: str, *, accepts_late: bool) -> None:
         check_function(function)
         if inspect.iscoroutinefunction(function) and not runtime.can_await:
             raise TypeError("the handler is async: use AsyncClient")
         enable_log()
         self._function = function
         self._runtime = runtime
+        self._group = group
         self._accepts_late = accepts_late
         self._has_blocked_loop = False
 
@@ -101,7 +102,7 @@ class FunctionHandler:
 
         def call() -> JobOutcome | Awaitable[object]:
             nonlocal scope
-            scope = open_scope(job)
+            scope = open_scope(job, self._group)
             return call_function(self._function, job)
 
         def interrupt() -> None:

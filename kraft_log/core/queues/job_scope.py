@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kraft_log.core.queues.task_labels import task_and_id
 from kraft_log.core.release import VERSION
-from kraft_log.core.tracing import SENTRY_TRACE, active_sentry, w3c_propagator
+from kraft_log.core.tracing import active_sentry, continue_in_sentry, w3c_propagator
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
-    from opentelemetry.trace import Span, Tracer, TracerProvider
+    from opentelemetry.trace import Tracer, TracerProvider
 
     from kraft_log.records import Job
 
@@ -34,7 +34,7 @@ _present: Final[ContextVar[JobScope | None]] = ContextVar("job_scope", default=N
 class JobScope:
     """What Sentry and OpenTelemetry know of one delivery."""
 
-    def __init__(self, job: Job, sentry: Any, provider: TracerProvider | None) -> None:
+    def __init__(self, job: Job, group: str, sentry: Any, provider: TracerProvider | None) -> None:
         """Open the scope in the present context. Use `open_scope`, which finds the libraries."""
         self.job = job
         self.failure: BaseException | None = None
@@ -42,13 +42,16 @@ class JobScope:
         self.interruption: BaseException | None = None
         """The cancellation that has ended an async function. Its traceback shows where the function was waiting."""
         self._sentry = sentry
-        self._span: Span | None = None
+        self._attribute_setters: list[Callable[[str, str], object]] = []
+        """One function for each open span."""
         self._exits = contextlib.ExitStack()
         task, call_id = task_and_id(job)
         self._name = task or job.topic
         attributes: dict[str, str | int] = {
             "messaging.system": "kraft",
+            "messaging.operation.name": "process",
             "messaging.operation.type": "process",
+            "messaging.consumer.group.name": group,
             "messaging.destination.name": job.topic,
             "messaging.destination.partition.id": str(job.partition),
             "kraft.offset": job.offset,
@@ -70,15 +73,17 @@ class JobScope:
         scope.clear_breadcrumbs()
         scope.set_context("job", dict(attributes))
         scope.add_event_processor(self._drop_logged_copy)
-        parent = self.job.text_headers.get(SENTRY_TRACE)
-        transaction = sentry.continue_trace({SENTRY_TRACE: parent} if parent else {})
+        transaction = continue_in_sentry(sentry, self.job.text_headers)
         if transaction is None:
             attributes = {**attributes, "sentry.op": "queue.process"}
-            self._exits.enter_context(sentry.start_span(name=self._name, attributes=attributes, parent_span=None))
+            span = sentry.start_span(name=self._name, attributes=attributes, parent_span=None)
+            self._attribute_setters.append(self._exits.enter_context(span).set_attribute)
         else:  # version 2
             transaction.name = self._name
             transaction.op = "queue.process"
-            self._exits.enter_context(sentry.start_transaction(transaction))
+            for name, value in attributes.items():
+                transaction.set_data(name, value)
+            self._attribute_setters.append(self._exits.enter_context(sentry.start_transaction(transaction)).set_data)
         sentry.get_current_scope().set_transaction_name(self._name, "task")
 
     def _drop_logged_copy(self, event: object, hint: Mapping[str, Any]) -> object:
@@ -91,7 +96,7 @@ class JobScope:
 
         parent = w3c_propagator().extract(self.job.text_headers)
         span = _tracer_of(provider).start_as_current_span(self._name, parent, SpanKind.CONSUMER, attributes)
-        self._span = self._exits.enter_context(span)
+        self._attribute_setters.append(self._exits.enter_context(span).set_attribute)
 
     def report(self, error: BaseException) -> None:
         """Report the delivery as failed, unless that is done already. Any thread may call this."""
@@ -132,12 +137,19 @@ class JobScope:
     def _close(self, outcome: str) -> None:
         error = self.failure
         with contextlib.suppress(Exception):
-            if self._span is not None:
-                self._span.set_attribute("kraft.outcome", outcome)
+            for set_attribute in self._attribute_setters:
+                set_attribute("kraft.outcome", outcome)
+                if error is not None:
+                    set_attribute("error.type", _full_name(type(error)))
+        with contextlib.suppress(Exception):
             if error is None:
                 self._exits.close()
             else:  # both libraries mark a span as failed if its block ends with an exception
                 self._exits.__exit__(type(error), error, error.__traceback__)
+
+
+def _full_name(kind: type) -> str:
+    return f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
 
 
 def is_observed() -> bool:
@@ -145,7 +157,7 @@ def is_observed() -> bool:
     return active_sentry() is not None or _tracer_provider() is not None
 
 
-def open_scope(job: Job) -> JobScope | None:
+def open_scope(job: Job, group: str) -> JobScope | None:
     """Open the scope of a delivery in the present context, or return None if neither library is set up."""
     if "sentry_sdk" not in sys.modules and "opentelemetry.trace" not in sys.modules:
         return None
@@ -153,7 +165,7 @@ def open_scope(job: Job) -> JobScope | None:
     provider = _tracer_provider()
     if sentry is None and provider is None:
         return None
-    scope = JobScope(job, sentry, provider)
+    scope = JobScope(job, group, sentry, provider)
     _present.set(scope)
     return scope
 

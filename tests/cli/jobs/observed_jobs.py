@@ -21,7 +21,13 @@ from kraft_log import Reject, Retry
 from kraft_log.tasks import Queue, current_job
 
 integrations = [LoggingIntegration(event_level=logging.ERROR)] if "LOGS_ARE_EVENTS" in os.environ else []
-sentry_sdk.init(traces_sample_rate=1.0, integrations=integrations, auto_enabling_integrations=False)
+sentry_sdk.init(
+    traces_sample_rate=1.0,
+    integrations=integrations,
+    auto_enabling_integrations=False,
+    org_id="7",
+    strict_trace_continuation=True,
+)
 sentry_sdk.set_tag("service", "shop")
 provider = TracerProvider()
 exporter = ConsoleSpanExporter(out=Path("spans").open("a"), formatter=lambda span: span.to_json(indent=None) + "\n")  # noqa: SIM115 - open until the exit
@@ -59,6 +65,10 @@ def succeed():
 def fail(user: str):
     serve(user)
     raise KeyError(user)
+
+
+def audit(_job):
+    serve("auditor")
 
 
 def refuse():

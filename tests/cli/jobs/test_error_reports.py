@@ -95,6 +95,12 @@ def check_one_trace(application, sentry_ids, deliveries):
     assert {span["context"]["trace_id"] for span in spans} == {request["trace_id"]}
     children = [span for span in spans if span["parent_id"] == request["span_id"]]
     assert Counter((span["name"], span["status"]["status_code"] == "ERROR") for span in children) == deliveries
+    queue = application.environment["QUEUE"]
+    required = {"messaging.system": "kraft", "messaging.operation.name": "process"}
+    required |= {"messaging.destination.name": queue, "messaging.consumer.group.name": queue}
+    assert all(span["attributes"].items() >= required.items() for span in children)
+    failed = [span for span in children if "error.type" in span["attributes"]]
+    assert Counter((span["name"], span["attributes"]["error.type"]) for span in failed) == application.failures()
 
 
 @pytest.mark.parametrize("worker", [pytest.param("-j1", marks=pytest.mark.ci), "-j4", "drain", "logs are events"])
@@ -121,6 +127,15 @@ def test_a_delivery_continues_the_trace_and_has_nothing_of_another_job(applicati
     for record in kraft_client.read(kraft_topic):
         assert {"traceparent", "sentry-trace"} <= record.headers.keys()
         assert "baggage" not in record.headers
+
+
+def test_the_span_of_a_function_has_the_group_of_the_command(application, kraft_topic):
+    application.enqueue(call("succeed"))
+    application.run(
+        KRAFT, "work", kraft_topic, "-g", f"{kraft_topic}-audit", "--call", "observed_jobs:audit", "--drain"
+    )
+    [span] = (span for span in application.spans() if span["name"] == "succeed")
+    assert span["attributes"]["messaging.consumer.group.name"] == f"{kraft_topic}-audit"
 
 
 def test_a_job_of_an_outbox_continues_the_trace_of_its_transaction(application, kraft_client, kraft_topic):

@@ -64,5 +64,5 @@ def test_an_error_in_a_hook_of_the_application_does_not_reach_the_worker(sdk, ho
 
     provider = sdk.TracerProvider(shutdown_on_exit=False)
     provider.add_span_processor(type("Failing", (sdk.SpanProcessor,), {hook: fail})())
-    contextvars.copy_context().run(lambda: JobScope(Job(), None, provider).end("accept", is_too_late=False))
+    contextvars.copy_context().run(lambda: JobScope(Job(), "mails", None, provider).end("accept", is_too_late=False))
     assert calls == [hook]
