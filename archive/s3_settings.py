@@ -15,12 +15,14 @@ from urllib.parse import urlsplit
 
 from archive.store import StoreError
 from archive.store_url import KEY_VARIABLES, S3Url, checked_endpoint, checked_region
+from kraft_log.core.access.secret import Secret
 
 ENDPOINT: Final = "aws_endpoint_url_s3"
 """The name of the library's option for the endpoint. The library has two such options, and this option wins."""
 CHECKSUM: Final = "checksum_algorithm"
 
 _KEYS: Final = ("access_key_id", "secret_access_key", "session_token")
+_SECRETS: Final = (*_KEYS, "sse_customer_key_base64")
 _PLAIN_OPTIONS: Final = (
     *("access_key_id", "secret_access_key", "skip_signature", "unsigned_payload", "request_payer", CHECKSUM),
     *("web_identity_token_file", "role_arn", "role_session_name", "endpoint_url_sts", "metadata_endpoint"),
@@ -46,7 +48,7 @@ class S3Settings(NamedTuple):
 
     @property
     def secrets(self) -> list[str]:
-        return [self.options[option] for option in (*_KEYS, "sse_customer_key_base64") if option in self.options]
+        return [self.options[option] for option in _SECRETS if option in self.options]
 
 
 def choose_settings(url: S3Url, environment: Mapping[str, str]) -> S3Settings:
@@ -87,7 +89,7 @@ def _checked(option: str, value: str) -> str:
         return checked_region(value)
     if not value.isprintable() or not (value.isascii() or option.endswith("_file")):
         raise ValueError("its value has a character that S3 does not allow")
-    return value
+    return Secret(value) if option in _SECRETS else value
 
 
 def _names_bucket(endpoint: str, bucket: str) -> bool:

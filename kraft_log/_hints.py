@@ -27,7 +27,7 @@ TASK_METHODS: Final = {
     "enqueue(...)": ("delay", "send"),
     "using(delay_s=...).enqueue(...)": ("apply_async", "schedule"),
 }
-_COROUTINE_FLAG: Final = 0x80
+COROUTINE_FLAG: Final = 0x80
 """`inspect.CO_COROUTINE`, because that module is slow to import."""
 
 
@@ -58,4 +58,4 @@ def lists_keywords(method: F) -> F:
         check(keywords)
         return await method(*arguments, **keywords)
 
-    return cast("F", functools.wraps(method)(call_async if code.co_flags & _COROUTINE_FLAG else call))
+    return cast("F", functools.wraps(method)(call_async if code.co_flags & COROUTINE_FLAG else call))

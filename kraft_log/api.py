@@ -8,10 +8,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Self, Unpack, cast
 
 from kraft_log._durations import in_seconds
+from kraft_log.core.hidden_locals import hides_locals
 from kraft_log.core.protocol.routes import Routes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import Callable
 
     from kraft_log.core.protocol.calls import Call, GivenOptions, Options, T
 
@@ -41,9 +42,10 @@ class Api(_Bound):
 class AsyncApi(_Bound):
     """A coroutine method for each route of the HTTP API. `AsyncClient.api` returns it."""
 
-    def run_async(self, call: Call[T]) -> Coroutine[Any, Any, T]:
+    @hides_locals
+    async def run_async(self, call: Call[T]) -> T:
         """Make a call and return its response."""
-        answer: Coroutine[Any, Any, T] = self._ask(call, self._options)
+        answer: T = await self._ask(call, self._options)
         return answer
 
     _run = run_async

@@ -17,6 +17,7 @@ from kraft_log.core.consuming.holders import TaskHolder
 from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, Reading
 from kraft_log.core.consuming.member import ClientMember, check_max_records, checked_wait_s
 from kraft_log.core.consuming.reader import Item, Pages, Reader
+from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.parts import Parts, topic_names
 from kraft_log.core.producing import scheduler
 from kraft_log.core.queues import job_refs
@@ -46,6 +47,7 @@ if TYPE_CHECKING:
     from kraft_log.records import CancelOutcome, Job, JobCounts, JobStatus, Receipt, Record
 
 
+@methods_hide_locals
 class AsyncClient(BaseClient):
     """A client of one Kraft cluster for asyncio, with the methods of `Client`.
 
@@ -340,6 +342,7 @@ class AsyncRecords(_Items["Record"]):
         return self._reader.position(len(self._reversed_page))
 
 
+@methods_hide_locals
 class AsyncConsumer:
     """An async iterator over the records of a consumer group, which `AsyncClient.consume` returns.
 
@@ -457,6 +460,7 @@ class _Batches:
         return records
 
 
+@methods_hide_locals
 class AsyncBatch(OpenBatch):
     """Records that are written all together or not at all. `AsyncClient.atomic` returns it, for `async with`."""
 

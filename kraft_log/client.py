@@ -15,6 +15,7 @@ from kraft_log.core.batch import OpenBatch, check_commit
 from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, Reading
 from kraft_log.core.consuming.member import ClientMember, check_max_records, checked_wait_s
 from kraft_log.core.consuming.reader import Item, Pages, Reader
+from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.parts import Parts, topic_names
 from kraft_log.core.producing import scheduler
 from kraft_log.core.queues import job_refs
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from kraft_log.records import CancelOutcome, Job, JobCounts, JobStatus, Receipt, Record
 
 
+@methods_hide_locals
 class Client(BaseClient):
     """A blocking client of one Kraft cluster. Threads may share it, and a forked child may keep using it.
 
@@ -493,6 +495,7 @@ class Records(_Items["Record"]):
         return self._reader.position(len(self._reversed_page))
 
 
+@methods_hide_locals
 class Consumer:
     """An iterator over the records of a consumer group, which `Client.consume` returns.
 
@@ -618,6 +621,7 @@ class _Batches:
         return records
 
 
+@methods_hide_locals
 class Batch(OpenBatch):
     """Records that are written all together or not at all. `Client.atomic` returns it, for a `with` block."""
 

@@ -28,6 +28,8 @@ from django.utils import timezone
 
 from kraft_log._django_modules import declares_tasks
 from kraft_log.client import Client
+from kraft_log.core.access.secret import with_hidden_login
+from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.outbox.rows import JobQueue, NewRow, row_id_of
 from kraft_log.core.queues.adoption import FirstJobs
 from kraft_log.core.queues.finished_jobs import resolve_delete_finished, settings_for
@@ -79,6 +81,7 @@ class EnqueuedResult(TaskResult):
     """The job's reference, a text for `KraftBackend.state` and `KraftBackend.cancel`."""
 
 
+@methods_hide_locals
 class KraftBackend(BaseTaskBackend):
     """Writes each task to the topic of its queue.
 
@@ -97,7 +100,7 @@ class KraftBackend(BaseTaskBackend):
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         """Django calls this with an entry of the setting `TASKS`. It makes no connection."""
         super().__init__(alias, params)
-        self._client_options = dict(self.options)
+        self._client_options = with_hidden_login(self.options)
         self.topic_prefix: str = self._client_options.pop("topic_prefix", "")
         self.group: str | None = self._client_options.pop("group", None)
         self.imports: list[str] = self._client_options.pop("imports", [])
@@ -253,5 +256,5 @@ def _check_path(task: Task) -> None:
             f"Workers do not import {module_name}, so they may not know the task {path}: name that module in the "
             'option "imports" of the backend.',
             RuntimeWarning,
-            stacklevel=4,  # the caller of `Task.enqueue`
+            stacklevel=5,  # the caller of `Task.enqueue`
         )

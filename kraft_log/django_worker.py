@@ -27,6 +27,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from kraft_log._django_jobs import call_as_request
 from kraft_log._django_modules import application_modules, declares_tasks
+from kraft_log.core.hidden_locals import hide_locals
 from kraft_log.core.protocol.full_disks import spares_delivery
 from kraft_log.core.queues.handlers import (
     deciding_error,
@@ -58,6 +59,7 @@ def _run(job: Job) -> None:
     except Retry:
         raise  # the job waits for a newer worker, which costs it no delivery
     except Exception as error:
+        hide_locals(error)
         # Django logs the failures of a task at its signal, which needs the task. Its errors are mailed to the admins.
         if job.is_last_delivery or isinstance(error, Reject):
             _django_log.exception("Task given up: %s (%s)", escaped(str(error)), job_name(job))
@@ -105,6 +107,7 @@ def _attempt(running: TaskResult, job: Job) -> None:
         else:
             value = running.task.call(*context, *running.args, **running.kwargs)
     except BaseException as error:
+        hide_locals(error)  # Django logs it at the signal
         path = f"{type(error).__module__}.{type(error).__qualname__}"
         trace = "".join(format_exception(error))
         errors = [TaskError(exception_class_path=path, traceback=trace)]

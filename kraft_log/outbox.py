@@ -26,6 +26,7 @@ from kraft_log._clock import monotonic
 from kraft_log._durations import in_seconds
 from kraft_log.client import Client
 from kraft_log.core.access import redirection
+from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.outbox import tables
 from kraft_log.core.outbox.databases import call_as_main, database_of, in_thread
 from kraft_log.core.outbox.relay import Relay
@@ -68,6 +69,7 @@ _CANCEL_OUTCOMES: Final[dict[str, CancelOutcome]] = {
 }
 
 
+@methods_hide_locals
 class Outbox:
     """The outbox in one database. Threads may share it, and creating it connects to nothing.
 

@@ -30,6 +30,7 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
 from cli.terminal.rendering import Column, Columns, count, print_document, print_rows
 from kraft_log.core.access.saved_text import NotTextError, decode_text, encoding_of
+from kraft_log.core.access.secret import Secret
 from kraft_log.core.requests.session import CALLS
 
 COMMANDS: Final = {
@@ -166,13 +167,13 @@ def _mention_acls(invocation: Invocation, client: HttpClient, name: str, verb: s
             invocation.notice(f"{verb} {count(len(acls), 'ACL')} for this name: kraft acl list {shlex.quote(name)}")
 
 
-def _new_password(invocation: Invocation, name: str, *, file: str | None, is_random: bool) -> str:
+def _new_password(invocation: Invocation, name: str, *, file: str | None, is_random: bool) -> Secret:
     if is_random:
         if file is not None:
             raise click.UsageError("--random and --new-password-file can't be combined.")
         if invocation.is_machine_readable:
             raise click.UsageError("--random prints the password as text: leave out --format.")
-        return secrets.token_urlsafe(RANDOM_BYTES)
+        return Secret(secrets.token_urlsafe(RANDOM_BYTES))
     if file == STDIN:
         try:
             read = sys.stdin.buffer.readline()
@@ -182,7 +183,7 @@ def _new_password(invocation: Invocation, name: str, *, file: str | None, is_ran
             raise Failure("the password on stdin is not UTF-8") from None
         if not line:
             raise Failure("no password on stdin")
-        return line
+        return Secret(line)
     if file is not None:
         return read_password_file(Path(file))
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
@@ -190,7 +191,7 @@ def _new_password(invocation: Invocation, name: str, *, file: str | None, is_ran
             "there is no terminal to ask for the new password: use --new-password-file FILE, - for stdin, or --random",
             ExitCode.USAGE,
         )
-    return str(click.prompt(f"New password of {name}", hide_input=True, confirmation_prompt="Again", err=True))
+    return Secret(click.prompt(f"New password of {name}", hide_input=True, confirmation_prompt="Again", err=True))
 
 
 def _mention_spaces(invocation: Invocation, password: str) -> None:

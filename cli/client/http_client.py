@@ -36,6 +36,7 @@ from kraft_log import errors
 from kraft_log.api import Api
 from kraft_log.core.access.passwords import Password
 from kraft_log.core.access.search import usual_http_port
+from kraft_log.core.access.secret import Secret
 from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.protocol.calls import Answer, Call, Options, T, TokenKeeper
 from kraft_log.core.protocol.foreign_answers import is_from_node
@@ -125,7 +126,7 @@ class _Credentials:
     def __init__(self) -> None:
         self._contexts: dict[tuple[Path | None, str | None], ssl.SSLContext] = {}
 
-    async def authorization(self, server: Server, _: TokenKeeper | None, /) -> str | None:
+    async def authorization(self, server: Server, _: TokenKeeper | None, /) -> Secret | None:
         return None if server.access.login is None else server.access.login.authorization
 
     def password_for(self, server: Server, /) -> Password | None:

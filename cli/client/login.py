@@ -6,7 +6,7 @@ request needs it, and a password's file again after a 401.
 
 import base64
 import os
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import click
@@ -16,6 +16,7 @@ from cli.terminal.invocation import Invocation
 from kraft_log.core.access.passwords import Password
 from kraft_log.core.access.saved_text import BYTE_ORDER_MARK
 from kraft_log.core.access.search import PASSWORD_VARIABLE, LoginSource, choose_login, read_password
+from kraft_log.core.access.secret import Secret
 from kraft_log.core.access.tokens import TokenFile
 
 
@@ -27,10 +28,10 @@ class Login:
     password_file: Path | None = None
     may_ask: bool = False
     """Whether to prompt for a password that has no other source."""
-    _password: str | None = field(default=None, repr=False)
+    _password: Secret | None = None
     """The password, if a client's file has given it."""
-    _found: Password | None = field(default=None, repr=False)
-    _marked_password: str | None = field(default=None, repr=False)
+    _found: Password | None = None
+    _marked_password: Secret | None = None
 
     def find_password(self) -> Password:
         """Return the password, reading it at the first call. Raise Failure if no source has a password."""
@@ -42,7 +43,7 @@ class Login:
             self._marked_password = None if read == self._found.text else read
         return self._found
 
-    def read_password(self) -> str:
+    def read_password(self) -> Secret:
         """Return the present text of that password."""
         return self.find_password().text
 
@@ -58,15 +59,15 @@ class Login:
         return True
 
     @property
-    def authorization(self) -> str:
+    def authorization(self) -> Secret:
         """The value of HTTP's `Authorization` header."""
-        return "Basic " + base64.b64encode(f"{self.user}:{self.read_password()}".encode()).decode()
+        return Secret("Basic " + base64.b64encode(f"{self.user}:{self.read_password()}".encode()).decode())
 
     @property
     def lacks_password(self) -> bool:
         return self._password is None and not (self.password_file or self.may_ask or PASSWORD_VARIABLE in os.environ)
 
-    def _read(self) -> str:
+    def _read(self) -> Secret:
         with failing_with(ExitCode.DENIED):
             if (found := read_password(self.password_file, os.environ)) is not None:
                 return found
@@ -76,7 +77,7 @@ class Login:
                 f"set {PASSWORD_VARIABLE}",
                 ExitCode.DENIED,
             )
-        return str(click.prompt(f"Password of {self.user}", hide_input=True, err=True))
+        return Secret(click.prompt(f"Password of {self.user}", hide_input=True, err=True))
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,8 +93,8 @@ class TokenLogin:
             return self.file.read()
 
     @property
-    def authorization(self) -> str:
-        return f"Bearer {self.read_token()}"
+    def authorization(self) -> Secret:
+        return Secret(f"Bearer {self.read_token()}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +117,7 @@ class ServerAccess:
 OPEN = ServerAccess()
 
 
-def read_password_file(path: Path) -> str:
+def read_password_file(path: Path) -> Secret:
     """Return the first line of the file, or raise Failure."""
     return Login("", path).read_password()
 

@@ -30,7 +30,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import Context, copy_context
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
@@ -167,7 +167,7 @@ def read_messages(link: socket.socket) -> Iterator[list[Message]]:
 @dataclass(slots=True)
 class _RunningJob:
     number: int
-    job: Job
+    job: Job = field(repr=False)  # an error report may show this process's frames (N3)
     started_s: float
     task: asyncio.Task[None] | None = None
     is_interrupted: bool = False

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 import click
 
+from kraft_log.core.access.secret import Secret
 from metadata.access.credentials import MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism
 from metadata.access.user_names import check_password
 from wire.errors import RefusedError
@@ -38,7 +39,8 @@ def parse_scram(option: str, text: str, *, known: Sequence[str]) -> ScramOption:
     while position < len(listed):
         if (found := _PART.match(listed, position)) is None or found[1] not in known:
             raise click.UsageError(f"{option}: expected {mechanism}=[KEY=VALUE,...] with the keys {', '.join(known)}.")
-        parts[found[1]] = found[3] if found[2] is None else found[2]
+        value = found[3] if found[2] is None else found[2]
+        parts[found[1]] = Secret(value) if found[1].endswith("password") else value
         position = found.end()
     iterations = parts.get("iterations", str(MIN_ITERATIONS))
     if not re.fullmatch("[0-9]{1,9}", iterations) or not MIN_ITERATIONS <= int(iterations) <= MAX_ITERATIONS:

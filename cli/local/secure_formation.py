@@ -15,6 +15,7 @@ from cli.local.data_directory import ADMIN, LocalCluster, LocalNode, display_pat
 from cli.security.authority import Authority
 from cli.security.machine_addresses import machine_hosts
 from cli.terminal.failure import Failure
+from kraft_log.core.access.secret import Secret
 from metadata.access.scram import credentials_of
 from runtime.system.durable_files import PRIVATE, make_folder, write_file
 
@@ -50,7 +51,7 @@ def create_administrator(cluster: LocalCluster, *, may_exist: bool = False) -> N
 
 def plan_administrator(directory: Path, *, may_exist: bool = False) -> str:
     """Have the node of this directory create the administrator at its next start; returns the random password."""
-    password = secrets.token_urlsafe(PASSWORD_BYTES)
+    password = Secret(secrets.token_urlsafe(PASSWORD_BYTES))
     credentials = credentials_of(password, salt=secrets.token_bytes(SALT_BYTES))
     write_first_user(directory, ADMIN, credentials, may_exist=may_exist)
     return password

@@ -19,6 +19,7 @@ from cli.client.http_client import trusting_context
 from cli.client.login import Login, ServerAccess
 from cli.terminal.failure import ExitCode, Failure, failing_with
 from kraft_log.core.access.client_properties import login_in, login_problem, read_properties
+from kraft_log.core.access.secret import Secret
 from runtime.tls.contexts import client_context
 
 _PEM: Final = b"-----BEGIN "
@@ -64,7 +65,7 @@ def read_registry_access(path: Path | None) -> ServerAccess:
     user, _, password = found.get(f"{_REGISTRY}basic.auth.user.info", found.get("basic.auth.user.info", "")).partition(
         ":"
     )
-    login = Login(user, _password=password) if user else None
+    login = Login(user, _password=Secret(password)) if user else None
     return ServerAccess(login, authority=_TlsSettings(path, found).authorities(_REGISTRY))
 
 

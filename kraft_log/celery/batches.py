@@ -10,11 +10,13 @@ from typing import Any, Final
 from kombu.exceptions import OperationalError
 
 from kraft_log.celery.application import Envelope
+from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.records import Message
 
 HELD_BYTES_MAX: Final = 8 << 20
 
 
+@methods_hide_locals
 class PublishBatch:
     """What kombu expects from `Channel.create_publish_batch`. It belongs to one thread."""
 

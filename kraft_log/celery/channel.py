@@ -23,6 +23,7 @@ from kraft_log.celery.private_parts import check_channel
 from kraft_log.celery.private_queues import Mailbox, PrivateQueues, has_only_mailboxes
 from kraft_log.celery.settings import Settings
 from kraft_log.celery.share_group import Enlistment
+from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.protocol.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.queues.handlers import ACCEPT, GIVE_BACK, JobOutcome, log
 from kraft_log.core.queues.job_locks import JOBS_MAX, LAST_VERDICTS_S
@@ -73,6 +74,7 @@ class _QueueLengths(NamedTuple):
         return task_queues.waiting_count(self.application, name) or 0
 
 
+@methods_hide_locals
 class Channel(virtual.Channel):
     do_restore = False  # kombu would publish copies of the unacknowledged messages
 

@@ -18,17 +18,19 @@ from kraft_log.celery.application import may_be_worker
 from kraft_log.celery.channel import Channel, ClusterUnavailableError, ProcessState
 from kraft_log.celery.running_worker import pool_of, running_workers
 from kraft_log.celery.settings import DEFAULT_PORT, read_settings
+from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.queues.handlers import enable_log
 from kraft_log.core.queues.worker import WATCH_S
 from kraft_log.core.release import VERSION
 from kraft_log.core.runtimes.blocking_runtime import ThreadSignal, run
 from kraft_log.errors import OutcomeUnknown, Refused, Unavailable
 
-_states: Final[dict[str, ProcessState]] = {}
-_parents_states: Final[dict[str, ProcessState]] = {}
+_states: Final[dict[object, ProcessState]] = {}
+_parents_states: Final[dict[object, ProcessState]] = {}
 _transports: Final["weakref.WeakSet[Transport]"] = weakref.WeakSet()
 
 
+@methods_hide_locals
 class Transport(virtual.Transport):
     """The transport for `kraft://`. Celery's setting `broker_transport` may name it as `kraft_log.celery:Transport`."""
 
@@ -47,7 +49,7 @@ class Transport(virtual.Transport):
         super().__init__(client, **options)
         self._settings = read_settings(client)
         self.supports_batch_publish = self._settings.batches
-        self._state_key = repr(self._settings)
+        self._state_key = repr(self._settings), self._settings.client["password"]  # the `repr` hides the password
         self._has_news = ThreadSignal()
         self._hub: Hub | None = None
         self._wakeup_sockets: tuple[socket.socket, ...] = ()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.producing.writers import to_entry
 from kraft_log.core.runtimes.runtime import Background
 from kraft_log.records import Job, Message, Receipt, check_write_schema
@@ -28,6 +29,7 @@ def check_commit(commit: object, consumer_type: type) -> None:
         raise TypeError(f"commit takes the {consumer_type.__name__} from consume, not this {type(commit).__name__}")
 
 
+@methods_hide_locals
 class OpenBatch:
     """The base of `Batch` and `AsyncBatch`, which gathers the records of an atomic batch."""
 

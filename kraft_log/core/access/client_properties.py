@@ -9,11 +9,12 @@ import difflib
 import json
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from kraft_log.core.access.properties import parse_properties, read_text, refuse, unescaped
+from kraft_log.core.access.secret import Secret
 
 _PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 _MECHANISMS: Final = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
@@ -35,6 +36,7 @@ _SYNONYMS: Final = {
 }
 _SERVERS_KEY: Final = re.compile(r"\W*bootstrap[._-]?servers?\W*", re.IGNORECASE)
 """Matches misspellings of `bootstrap.servers`. If one went unnoticed, a client would go to another cluster."""
+_SECRET_KEY: Final = re.compile(r".*(password|secret|jaas\.config|user\.info|\.key|key\.pem)")
 _AS_IN_CLIENT_CONFIG: Final = "as in kraft client-config --for java or librdkafka"
 _LISTENER_NAME: Final = re.compile(r"(?<![^,])(?!https?:)([\w-]+)://")
 
@@ -49,7 +51,7 @@ class ClientProperties:
     bootstrap_servers: str | None = None
     security_protocol: str | None = None
     user: str | None = None
-    password: str | None = field(default=None, repr=False)
+    password: Secret | None = None
     password_file: str | None = None
     login_problem: str | None = None
     authority_file: Path | None = None
@@ -116,7 +118,10 @@ def read_properties(path: Path, on_flaw: Callable[[str], None] = refuse) -> dict
     for setting in parse_properties(text, path, on_flaw):
         written[setting.key] = setting.value
         lines[setting.key] = setting.line
-    found = {_SYNONYMS.get(key, key): value for key, value in written.items()}
+    found = {
+        _SYNONYMS.get(key, key): Secret(value) if _SECRET_KEY.fullmatch(key) else value
+        for key, value in written.items()
+    }
 
     def on_flaw_at(key: str, problem: str) -> None:
         on_flaw(f"{path}, line {lines[key]}: {key}{problem}")
@@ -153,15 +158,15 @@ def _choose_protocol(found: Mapping[str, str], on_flaw: Callable[[str, str], Non
     return encrypted if suggests_tls else None
 
 
-def login_in(found: Mapping[str, str]) -> tuple[str | None, str | None]:
+def login_in(found: Mapping[str, str]) -> tuple[str | None, Secret | None]:
     """Return the user and the password, as far as the settings have them."""
     parts = {
         name: unescaped(double or single or plain)
         for name, double, single, plain in _LOGIN.findall(found.get("sasl.jaas.config", ""))
     }
-    return parts.get("username") or found.get("sasl.username") or None, parts.get(
-        "password", found.get("sasl.password")
-    )
+    user = parts.get("username") or found.get("sasl.username") or None
+    password = parts.get("password", found.get("sasl.password"))
+    return user, None if password is None else Secret(password)
 
 
 def login_problem(path: Path, found: Mapping[str, str], default_mechanism: str = "GSSAPI") -> str | None:

@@ -13,6 +13,7 @@ from typing import Final
 from kraft_log._clock import monotonic
 from kraft_log.core.access.saved_text import BYTE_ORDER_MARK
 from kraft_log.core.access.search import read_password
+from kraft_log.core.access.secret import Secret
 
 SPREAD_S: Final = 2.0
 """For how long a 401 for a new password is retried, because it may come from a node that lags behind the others."""
@@ -22,7 +23,7 @@ class Password:
     """A user's present password. Any thread may call it."""
 
     def __init__(self, text: str, file: str | Path | None = None) -> None:
-        self.text = self.former_text = text
+        self.text = self.former_text = Secret(text)
         self.file = Path(file).absolute() if file and Path(file).is_file() else None
         """Where a new password may appear. A pipe does not count, because reading it again could block for ever."""
         self._changed_s = -math.inf
@@ -33,15 +34,15 @@ class Password:
             self._changed_s = monotonic()
             self.former_text, self.text = self.text, text
 
-    def secrets(self) -> list[str]:
+    def secrets(self) -> list[Secret]:
         """Return the former password, the present one, and the next one, which a job may have read from the file."""
         return [self.former_text, self.text, self._read_file() or self.text]
 
-    def _read_file(self) -> str | None:
+    def _read_file(self) -> Secret | None:
         """Return the file's password, or None if the file is missing or empty, as while it is being replaced."""
         with contextlib.suppress(OSError, ValueError):
             if self.file is not None and self.file.is_file():
-                return (read_password(self.file, {}) or "").removeprefix(BYTE_ORDER_MARK)
+                return Secret((read_password(self.file, {}) or "").removeprefix(BYTE_ORDER_MARK))
         return None
 
     def is_new_at(self, time_s: float) -> bool:

@@ -9,13 +9,14 @@ Invariant: a file that asks for a login never leads to anonymous requests withou
 from __future__ import annotations
 
 import codecs
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from kraft_log.core.access.addresses import FIRST_HTTP_PORT, Server, parse_server
 from kraft_log.core.access.local_cluster import readable_listeners
 from kraft_log.core.access.saved_text import BYTE_ORDER_MARK, NotTextError, decode_text
+from kraft_log.core.access.secret import Secret
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -84,7 +85,7 @@ class LoginSource:
     """Where a login comes from: a user with a password or its file, or a file with a token."""
 
     user: str | None = None
-    password: str | None = field(default=None, repr=False)
+    password: Secret | None = None
     password_file: str | None = None
     token_file: str | None = None
 
@@ -109,13 +110,13 @@ def choose_login(
     return None
 
 
-def read_password(file: str | Path | None, environment: Mapping[str, str]) -> str | None:
+def read_password(file: str | Path | None, environment: Mapping[str, str]) -> Secret | None:
     """Return the first line of the file, or without a file the password in the environment, or else None.
 
     The byte-order mark of a file in UTF-8 stays in front, because older releases have made it a part of passwords.
     """
     if not file:
-        return environment.get(PASSWORD_VARIABLE)
+        return Secret(environment[PASSWORD_VARIABLE]) if PASSWORD_VARIABLE in environment else None
     try:
         content = Path(file).read_bytes()
         lines = decode_text(content).splitlines()
@@ -125,4 +126,4 @@ def read_password(file: str | Path | None, environment: Mapping[str, str]) -> st
         raise ValueError(f"the password file {file}: not a text file in UTF-8") from None
     if not lines or not lines[0]:
         raise ValueError(f"the password file {file}: its first line is empty")
-    return BYTE_ORDER_MARK + lines[0] if content.startswith(codecs.BOM_UTF8) else lines[0]
+    return Secret(BYTE_ORDER_MARK + lines[0] if content.startswith(codecs.BOM_UTF8) else lines[0])

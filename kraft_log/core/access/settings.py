@@ -1,6 +1,6 @@
 """A client's servers and login: its arguments, completed by the search that the `kraft` command uses too.
 
-Invariant: no `repr` and no error shows a password or a token.
+Invariant (N3): no `repr` and no error shows a password or a token.
 """
 
 from __future__ import annotations
@@ -33,7 +33,9 @@ from kraft_log.core.access.local_cluster import (
 from kraft_log.core.access.passwords import Password
 from kraft_log.core.access.saved_text import BYTE_ORDER_MARK
 from kraft_log.core.access.search import LoginSource, choose_login, encrypted_listener, named_servers, read_password
+from kraft_log.core.access.secret import Secret
 from kraft_log.core.access.tokens import TokenFile, checked_token
+from kraft_log.core.hidden_locals import methods_hide_locals
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -47,6 +49,7 @@ TOKENS_KEPT: Final = 8
 """How many results of a token function count as secrets. A long job may have seen a token that was replaced since."""
 
 
+@methods_hide_locals
 class BaseClient:
     """The base of `Client` and `AsyncClient`, which takes their common arguments."""
 
@@ -158,6 +161,8 @@ class Settings:
         timeout_s: float,
         can_await: bool = False,
     ) -> None:
+        password = None if password is None else Secret(password)
+        token = Secret(token) if isinstance(token, str) else token
         if not timeout_s > 0:
             raise ValueError(f"timeout_s must be above 0, not {timeout_s}")
         if token is not None and (user is not None or password is not None):
@@ -202,14 +207,14 @@ class Settings:
         """Return the client's password, which is the same for all servers."""
         return self.password
 
-    def _encode_login(self, password: str) -> str:
-        return base64.b64encode(f"{self._user}:{password}".encode()).decode()
+    def _encode_login(self, password: str) -> Secret:
+        return Secret(base64.b64encode(f"{self._user}:{password}".encode()).decode())
 
-    async def authorization(self, _: Server, keeper: TokenKeeper | None = None, /) -> str | None:
+    async def authorization(self, _: Server, keeper: TokenKeeper | None = None, /) -> Secret | None:
         """Return the value of the header `Authorization`, or None without a login. A token function is called here."""
         if self._token is None:
-            return None if self.password is None else f"Basic {self._encode_login(self.password.text)}"
-        return f"Bearer {await (self._fetch_token() if keeper is None else keeper(self._fetch_token))}"
+            return None if self.password is None else Secret(f"Basic {self._encode_login(self.password.text)}")
+        return Secret(f"Bearer {await (self._fetch_token() if keeper is None else keeper(self._fetch_token))}")
 
     async def _fetch_token(self) -> str:
         token = self._token() if callable(self._token) else self._token
@@ -235,7 +240,7 @@ class Settings:
         return [
             *passwords,
             *map(self._encode_login, passwords),
-            os.environ.get("KRAFT_PASSWORD", ""),
+            Secret(os.environ.get("KRAFT_PASSWORD", "")),
             *self._used_tokens,
         ]
 
@@ -310,7 +315,7 @@ def _find_servers(
 
 def _find_login(
     user: str | None,
-    password: str | None,
+    password: Secret | None,
     file: ClientProperties,
     environment: Mapping[str, str],
     local: Sequence[LocalListener],

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from kraft_log._clock import monotonic
 from kraft_log.core.access.saved_text import decode_text
+from kraft_log.core.access.secret import Secret
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -24,9 +25,9 @@ SLOW_FAILURE_FACTOR: Final = 4
 FILE_BYTES_MAX: Final = 1 << 18
 
 
-def checked_token(text: str) -> str:
+def checked_token(text: str) -> Secret:
     """Return the token without the white space around it. Raises ValueError if no header could carry it."""
-    token = text.strip()
+    token = Secret(text.strip())
     if not (token.isascii() and token.isprintable()):  # the HTTP library would quote it in its error
         raise ValueError("the token must be one line of ASCII")
     return token

@@ -29,6 +29,7 @@ from kraft_log.core.consuming.held_records import HeldRecords
 from kraft_log.core.consuming.instance import Instance
 from kraft_log.core.consuming.member_notices import Notices
 from kraft_log.core.consuming.runs import records_of
+from kraft_log.core.hidden_locals import hides_locals
 from kraft_log.core.producing.gathering import check_not_gathering, gathering_call
 from kraft_log.core.producing.rows import application_level
 from kraft_log.core.protocol.error_codes import (
@@ -290,6 +291,7 @@ class ClientMember:
             return None
         return next(self._lent, None) if self._clock() < self._lent_until_s and not gathering_call.get() else None
 
+    @hides_locals
     async def take_one(
         self, *, timeout_s: float = math.inf, holder: Holder | None = None, loop: object = None
     ) -> Record | None:
@@ -306,6 +308,7 @@ class ClientMember:
             self.stop_lending()
         return record
 
+    @hides_locals
     async def take(
         self, count: int, *, fill_s: float, holder: Holder | None = None, loop: object = None
     ) -> list[Record]:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
+from kraft_log.core.outbox.database_errors import without_rows
 from kraft_log.core.outbox.tables import NOW_MS, Dialect, check_dialect
 
 if TYPE_CHECKING:
@@ -96,6 +97,7 @@ def call_as_main(database: Database, function: Callable[[], T]) -> T:
 # ---- the application's own transaction
 
 
+@without_rows()
 def execute_in(tx: Any, statement: str, parameters: Parameters) -> None:
     """Run a statement in the application's blocking session or connection."""
     if _is_async(tx):  # its `execute` would only return a coroutine, and the row would be lost
@@ -111,7 +113,8 @@ def execute_in(tx: Any, statement: str, parameters: Parameters) -> None:
 async def await_in(tx: Any, statement: str, parameters: Parameters) -> None:
     """Run a statement in the application's async session or connection."""
     if _is_async(tx):
-        await tx.execute(_text(statement, _dialect_name(tx)), parameters)
+        with without_rows():
+            await tx.execute(_text(statement, _dialect_name(tx)), parameters)
     elif _is_of_django(tx):
         from asgiref.sync import sync_to_async  # noqa: PLC0415 - it comes with Django
 
@@ -158,6 +161,7 @@ def _text(statement: str, dialect_name: str) -> sqlalchemy.TextClause:
     return sqlalchemy.text(statement.replace("{now}", NOW_MS[check_dialect(dialect_name)]))
 
 
+@without_rows()
 def _execute_with_sqlalchemy(
     connection: sqlalchemy.Connection, statement: str, parameters: Parameters | None = None
 ) -> Sequence[Any]:
@@ -225,6 +229,7 @@ class BlockingUseError(TypeError):
 # ---- Django
 
 
+@without_rows()
 def _execute_with_django(given: Any, statement: str, parameters: Parameters | None = None) -> Sequence[Any]:
     from django.db import connections  # noqa: PLC0415 - it is optional
 

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from kraft_log._durations import in_seconds
+from kraft_log.core.access.secret import Secret, SecretBytes
 from kraft_log.core.outbox.databases import await_in, execute_in
 from kraft_log.core.producing.rows import check_topic, to_row
 from kraft_log.core.producing.writers import to_entry
@@ -98,8 +99,8 @@ class NewRow:
             "topic": topic,
             "key": row.key,
             "key_hash": None if row.key is None else _key_hash(topic, row.key),
-            "value": row.value,
-            "details": msgspec.json.encode(Details(headers, partition, row.timestamp, schema, queue)).decode(),
+            "value": None if row.value is None else SecretBytes(row.value),
+            "details": Secret(msgspec.json.encode(Details(headers, partition, row.timestamp, schema, queue)).decode()),
         }
 
     def insert(self, tx: object) -> str:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from kraft_log._durations import in_seconds
+from kraft_log.core.hidden_locals import hides_locals
 from kraft_log.core.producing.gathering import gathering
 from kraft_log.core.producing.partition_writer import REQUEST_BYTES_MAX
 from kraft_log.core.producing.rows import application_level
@@ -111,6 +112,7 @@ class ScheduleReader:
         self._repeating_ids: set[str] = set()
         """A repeating schedule moves back in the list each time that it fires, so a slow loop would meet it forever."""
 
+    @hides_locals
     async def next_page(self) -> list[Schedule] | None:
         """Return the next schedules, which may be none, or None after the last page."""
         if self._after is None:

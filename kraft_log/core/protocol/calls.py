@@ -21,6 +21,8 @@ from typing import (
 )
 from urllib.parse import quote, urlencode
 
+from kraft_log.core.hidden_locals import hides_locals
+
 if TYPE_CHECKING:
     import datetime as dt
     from collections.abc import Coroutine, Mapping
@@ -210,6 +212,7 @@ class route(Generic[P, T]):  # noqa: N801 - a decorator, as `property` is
     @overload
     def __get__(self, routes: object, owner: type) -> Callable[P, Call[T]]: ...
     def __get__(self, routes: Any, owner: type) -> Any:
+        @hides_locals
         @functools.wraps(self._builder)
         def method(bound: Any, /, *arguments: P.args, **keywords: P.kwargs) -> Any:
             call = self._builder(bound, *arguments, **keywords)

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final, Literal, Protocol
 from msgspec import Struct
 
 from kraft_log._durations import in_seconds
+from kraft_log.core.hidden_locals import hide_locals
 from kraft_log.core.protocol.full_disks import spares_delivery
 from kraft_log.core.queues.job_scope import JobScope, open_scope, present_scope
 from kraft_log.errors import Reject, Retry
@@ -225,6 +226,7 @@ def verdict_after(raised: BaseException, job: Job) -> JobOutcome:
     """Return the verdict on a job whose function has raised an exception, and log it unless it is a planned retry."""
     if job.is_cancelled:
         return GIVE_BACK  # the function has given up as it was asked to, and the cluster finishes the job
+    hide_locals(raised)
     error = deciding_error(raised)
     text = ""
     with contextlib.suppress(Exception):  # its `__str__` is the application's, and the job needs a verdict in any case

@@ -15,6 +15,8 @@ from contextvars import Context, ContextVar, copy_context
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
+from kraft_log.core.hidden_locals import hide_locals
+from kraft_log.core.queues.sentry_stacks import hide_running_frames
 from kraft_log.core.queues.task_labels import task_and_id
 from kraft_log.core.release import VERSION
 from kraft_log.core.tracing import active_sentry, continue_in_sentry, w3c_propagator
@@ -73,6 +75,7 @@ class JobScope:
         scope.clear_breadcrumbs()
         scope.set_context("job", dict(attributes))
         scope.add_event_processor(self._drop_logged_copy)
+        scope.add_event_processor(hide_running_frames)
         transaction = continue_in_sentry(sentry, self.job.text_headers)
         if transaction is None:
             attributes = {**attributes, "sentry.op": "queue.process"}
@@ -116,7 +119,9 @@ class JobScope:
     def _report_end(self, kind: type[Exception], problem: str) -> None:
         # Without a traceback, Sentry groups errors by their text, so the text has the name and no offset.
         frames = None if self.interruption is None else self.interruption.__traceback__
-        self.report(kind(f"{self._name}: {problem}").with_traceback(frames))
+        error = kind(f"{self._name}: {problem}").with_traceback(frames)
+        hide_locals(error)
+        self.report(error)
 
     def end(self, outcome: str, *, is_too_late: bool) -> None:
         """Report a failure for which the function has raised no exception, and end the spans."""

@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
     from kraft_log.core.access.passwords import Password
+    from kraft_log.core.access.secret import Secret
     from kraft_log.core.protocol.calls import Answer, Call, Options, RefusalPause, T, TokenKeeper
     from kraft_log.core.requests.cluster_check import ClusterCheck
     from kraft_log.core.runtimes.runtime import Runtime, SentRequest
@@ -69,7 +70,7 @@ S_contra = TypeVar("S_contra", bound=Address, contravariant=True)
 class Credentials(Protocol[S_contra]):
     """Provides the client's login and its TLS context for each server."""
 
-    async def authorization(self, server: S_contra, keeper: TokenKeeper | None, /) -> str | None:
+    async def authorization(self, server: S_contra, keeper: TokenKeeper | None, /) -> Secret | None:
         """Return the value of the header `Authorization` for this server, or None to send no login."""
 
     def password_for(self, server: S_contra, /) -> Password | None:

@@ -218,3 +218,19 @@ def test_a_timeout_in_the_work_of_a_client_is_one_event(application, handler):
     application.run(sys.executable, "-c", CLIENTS, handler)
     assert application.failures() == {("succeed", "TimeoutError"): 2}
     check_one_trace(application, sentry_ids, {("succeed", True): 2})
+
+
+@pytest.mark.parametrize("worker", [pytest.param("command", marks=pytest.mark.ci), "drain"])
+def test_n3_no_event_has_the_arguments_that_a_task_hides(application, worker):
+    mark = application.environment["MARK"] = os.urandom(8).hex()
+    shutil.copy(Path(__file__).with_name("hidden_jobs.py"), application.folder)
+    tasks = ["fail", "fail_async", "log", *["hang"] * (worker == "command")]
+
+    application.run(sys.executable, "hidden_jobs.py", worker, *tasks)
+    if worker == "command":
+        application.run(KRAFT, "work", "--tasks", "hidden_jobs:jobs", "-q", "--drain", "--time-limit", "2s")
+
+    assert sorted(event["transaction"] for event in application.events) == sorted([*tasks, "pay"])
+    assert [event["transaction"] for event in application.events if mark in json.dumps(event)] == []
+    [failure] = [event for event in application.events if event["transaction"] == "fail"]
+    assert "own variable" in failure["exception"]["values"][0]["stacktrace"]["frames"][-1]["vars"]["own"]
