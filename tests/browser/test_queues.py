@@ -57,7 +57,7 @@ async def test_each_queue_says_why_its_jobs_wait(tab, node):
 async def test_jobs_and_dead_letters_show_their_task_and_settings_their_python_names(tab, node):
     create(node, "tasks")
     calls = [
-        '{"task":"send_mail","kwargs":{"to":"alice@example.com"},"id":"7"}',
+        '{"task":"send_mail","kwargs":{"to":"alice@example.com"},"id":"7","omitted_fields":{}}',
         f'{{"task":"import_rows","headers":{{"argsrepr":"{"x" * 100_000}"}}}}',
         '{"args": [1], "task": "<img src=x>"}',
     ]
@@ -69,6 +69,7 @@ async def test_jobs_and_dead_letters_show_their_task_and_settings_their_python_n
         for name in ("send_mail", "import_rows", "<img src=x>"):
             await expect(row(tab, table, name).locator("strong")).to_have_text(name)
         await expect(row(tab, table, 'import_rows {"argsrepr":"xxx')).to_be_visible()
+        await expect(row(tab, table, "send_mail")).not_to_contain_text("omitted_fields")
         await button(row(tab, table, 'send_mail {"to":"alice@example.com"}'), "Details").click()
         await expect(tab.get_by_label("Task", exact=True).locator("pre")).to_have_text("send_mail")
         await button(tab.get_by_role("dialog"), "Close").click()

@@ -1,7 +1,8 @@
 """Converts a task's arguments to JSON and back, by the annotations of its function.
 
 Invariant: a worker with the same code gets arguments that equal those of the caller, or else `to_json` raises. A
-worker with other code drops no field, unless the task or a Pydantic model says so.
+worker with other code gives each field the caller's value. It drops only the fields that had their default, unless the
+task or a Pydantic model says so.
 """
 
 import contextlib
@@ -22,7 +23,8 @@ import msgspec
 from kraft_log.core.producing.rows import application_level
 from kraft_log.core.queues.handlers import signature_of
 from kraft_log.core.tasks.task_calls import bind_arguments
-from kraft_log.core.tasks.task_fields import remove_defaults, unknown_fields
+from kraft_log.core.tasks.task_defaults import Omitted, Restoration, split_defaults
+from kraft_log.core.tasks.task_fields import unknown_fields
 from kraft_log.records import real_type, unfrozen
 
 _CONVERSION_ERRORS: Final = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
@@ -90,23 +92,28 @@ class Parameters:
                 raise TypeError(problem + advice if isinstance(error, NameError) else problem) from None
         return decoders
 
-    def to_json(self, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, msgspec.Raw]:
-        """Return the given arguments by name. Defaults are left out, because an older worker may not know them."""
+    def to_json(
+        self, args: Sequence[object], kwargs: Mapping[str, object]
+    ) -> tuple[dict[str, msgspec.Raw], dict[str, Omitted]]:
+        """Return the given arguments by name, and apart from them their fields that an older worker need not know."""
         if self._refusal:
             raise TypeError(self._refusal)
         stored = {}
+        omitted_fields = {}
         decoders = self.decoders
         for name, value in bind_arguments(self._task_name, self.signature, args, kwargs).items():
             try:
-                stored[name] = msgspec.Raw(_encode(value))
-                _check_equal(value, decoders[name](stored[name]))
-                stored[name] = _without_defaults(stored[name], value, decoders[name])
+                stored[name], omitted = _to_stored(value, decoders[name])
             except _CONVERSION_ERRORS as error:
                 # The encoder writes such a number as null, so the error would name a null that the caller never passed.
                 raise self._unfitting(name, _NOT_FINITE if _has_non_finite_float(value) else error) from None
-        return stored
+            if omitted is not None:
+                omitted_fields[name] = omitted
+        return stored, omitted_fields
 
-    def from_json(self, args: Sequence[msgspec.Raw], kwargs: Mapping[str, msgspec.Raw]) -> dict[str, Any]:
+    def from_json(
+        self, args: Sequence[msgspec.Raw], kwargs: Mapping[str, msgspec.Raw], omitted_fields: Mapping[str, Omitted]
+    ) -> dict[str, Any]:
         """Return the arguments for the function by name. Raises TypeError if they do not fit."""
         values = {}
         decoders = self.decoders
@@ -114,8 +121,14 @@ class Parameters:
             kwargs = bind_arguments(self._task_name, self.signature, args, kwargs)
         for name, content in kwargs.items():
             try:
-                values[name] = decoders[name](content)
-                self._check_fields(content, values[name])
+                if name in omitted_fields:
+                    restoration = Restoration(_decode_as)
+                    values[name] = restoration.decode(content, omitted_fields[name], decoders[name])
+                    self._check_fields(content, values[name])
+                    restoration.mark_unset()  # only now, because the check asks a model which names it has read
+                else:
+                    values[name] = decoders[name](content)
+                    self._check_fields(content, values[name])
             except _CONVERSION_ERRORS as error:
                 raise self._unfitting(name, error) from None
         return values
@@ -139,17 +152,25 @@ class Parameters:
         return TypeError(f"the argument {name} of the task {self._task_name} does not fit: {error}")
 
 
-def _without_defaults(content: msgspec.Raw, value: object, decode: Callable[[Any], Any]) -> msgspec.Raw:
-    """Return the value's JSON without the fields that have a constant default, if the value still arrives equal."""
-    if value is None or isinstance(value, str | int | float):
-        return content
-    with contextlib.suppress(*_CONVERSION_ERRORS):  # such a field may be what selects the member of a union
-        document = msgspec.json.decode(content)
-        if remove_defaults(document, value):
-            shorter = msgspec.Raw(_encode(document))
-            _check_equal(value, decode(shorter))
-            return shorter
-    return content
+def _to_stored(value: object, decode: Callable[[Any], Any]) -> tuple[msgspec.Raw, Omitted | None]:
+    """Return the value's JSON, and what that omits. Raises one of `_CONVERSION_ERRORS` unless it arrives equal."""
+    content = msgspec.Raw(_encode(value))
+    is_simple = value is None or isinstance(value, str | int | float)
+    for removes in () if is_simple else (True, False):  # a default may be what selects the member of a union
+        with contextlib.suppress(*_CONVERSION_ERRORS):
+            document = msgspec.json.decode(content)
+            if not (omitted := split_defaults(document, value, _encode, removes=removes)):
+                break
+            shorter = msgspec.Raw(_encode(document)) if removes else content
+            _check_equal(value, decode(shorter))  # for a worker that knows none of the omitted fields
+            _check_equal(value, Restoration(_decode_as).decode(shorter, omitted, decode))
+            return shorter, omitted
+    _check_equal(value, decode(content))
+    return content, None
+
+
+def _decode_as(kind: Any, content: bytes) -> Any:
+    return msgspec.json.decode(content, type=kind, dec_hook=_to_model)
 
 
 def _is_in_class(function: object) -> bool:

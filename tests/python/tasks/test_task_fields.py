@@ -151,7 +151,7 @@ def test_every_name_that_a_model_reads_or_writes_is_known():
     assert stored(Packed, Packed(packed=7)) == {"packed": 7}
 
 
-def test_fields_with_a_constant_default_are_not_stored():
+def test_fields_with_a_constant_default_are_left_out_of_the_arguments():
     @dataclass
     class Plain:
         order: int
@@ -187,7 +187,7 @@ def test_fields_with_a_constant_default_are_not_stored():
     assert stored(Model, Model(rows=[Plain(7)])) == {"rows": [{"order": 7}]}
 
 
-def test_a_default_that_the_worker_could_not_supply_is_stored():
+def test_a_default_that_the_worker_could_not_supply_stays_in_the_arguments():
     @dataclass
     class Plain:
         id: UUID = field(default_factory=uuid4)
@@ -213,7 +213,7 @@ def test_a_model_keeps_its_tag_and_knows_which_fields_were_set():
     assert stored(Home, Home(pet=Cat(name=None))) == {"pet": {"kind": "cat", "name": None}}
 
 
-def test_a_default_that_selects_the_member_of_a_union_is_stored():
+def test_a_default_that_selects_the_member_of_a_union_stays_in_the_arguments():
     class Partial(RefundModel):
         cents: int = 0
 

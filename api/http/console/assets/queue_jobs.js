@@ -69,7 +69,7 @@ export function payloadCell(value) {
     { title: text },
     element("strong", {}, name),
     " ",
-    text.replace(/^\{"task":"[^"]*"(?:,"(?:kwargs|headers)":|\}$)(.*?)(?:,"id":"[^"]*"\})?$/, "$1"),
+    text.replace(/^\{"task":"[^"]*"(?:,"(?:kwargs|headers)":|\}$)(.*?)(?:,"id":"[^"]*"(?:\}|,"omitted_.*))?$/, "$1"),
   );
 }
 
