@@ -28,7 +28,7 @@ from kraft_log.core.queues.worker import WorkOrder
 
 SLOTS_MAX: Final = 256
 PROCESSES_MAX: Final = 256
-_OPTIONS_OF_JOBS: Final = ("time_limit_s", "processes_count", "jobs_max")
+_OPTIONS_OF_JOBS: Final = ("time_limit_s", "processes_count", "jobs_max", "decode")
 _COMMAND: str = "kraft.work.command"
 
 
@@ -89,6 +89,11 @@ class _WorkCommand(KraftCommand):
 )
 @click.option("--call", "function", metavar="MODULE:FUNCTION", help="Call this Python function instead of a command.")
 @click.option(
+    "--decode",
+    is_flag=True,
+    help="Give the function or command JSON for each key and value that was written with a schema.",
+)
+@click.option(
     "--outbox",
     metavar="MODULE:OUTBOX",
     help="Run the relay of this kraft_log.outbox.Outbox in a further process, alone or beside the jobs.",
@@ -122,6 +127,7 @@ def work(
     time_limit_s: float | None,
     stop_timeout_s: float | None,
     function: str | None,
+    decode: bool,
     outbox: str | None,
     processes_count: int | None,
     jobs_max: int | None,
@@ -185,7 +191,7 @@ def work(
         topics = (outbox,)
         group_id = outbox
     elif queue is not None:
-        _check_queue(queue, is_alone=not arguments and group_id is None and function is None)
+        _check_queue(queue, is_alone=not arguments and group_id is None and function is None, decode=decode)
         function = queue
         # `WorkerPool.declare` sets the real topics and group.
         topics = (queue,)
@@ -205,7 +211,7 @@ def work(
     client = HttpClient.of(invocation)
     add_nodes(invocation, client, brokers := list_brokers(client))
     client.close()  # it has reported a wrong address or login with advice, and the workers have their own connections
-    order = WorkOrder(topics, group_id, slots, drain, time_limit_s=time_limit_s, accept_late=accept_late)
+    order = WorkOrder(topics, group_id, slots, drain, schema=decode, time_limit_s=time_limit_s, accept_late=accept_late)
     access = access_of(client, brokers[0]["cluster_id"] if brokers else None, invocation.timeout_s)
     pool = WorkerPool(invocation, access, order, stop_timeout_s=stop_timeout_s or math.inf)
     environment = _function_environment(invocation, access.settings)
@@ -254,7 +260,9 @@ def _check_command(arguments: list[str], processes_count: int | None, jobs_max: 
         raise click.UsageError("--max-jobs needs --tasks or --call. Each run of a command is a new process already.")
 
 
-def _check_queue(queue: str, *, is_alone: bool) -> None:
+def _check_queue(queue: str, *, is_alone: bool, decode: bool) -> None:
+    if decode:
+        raise click.UsageError("--decode needs --call or a command. The jobs of tasks are written without a schema.")
     if not is_alone:
         raise click.UsageError("--tasks takes no -g, --call or command, because the queue has them all.")
     if not _is_object_name(queue):

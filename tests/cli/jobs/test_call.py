@@ -1,5 +1,6 @@
 """`kraft work --call` runs an application's function, also if the application has packages with Kraft's names."""
 
+import json
 import os
 import subprocess
 import sys
@@ -26,6 +27,9 @@ async def awaited(job):
 def quotes(job):
     logging.config.dictConfig({"version": 1})
     raise (Reject, Retry, ValueError)[job.offset](job.text)
+
+def charges(job):
+    print("charged", job.json()["cents"])
 
 def yields(job):
     yield
@@ -77,6 +81,24 @@ def test_failures_are_logged_in_spite_of_dict_config_and_without_the_escape_sequ
     assert lines[0].endswith(rf"rejected: {shown}\nkraft: forged")
     assert lines[1].endswith(rf"given up, because it has no delivery left for a retry: {shown}\nkraft: forged")
     assert f"ValueError: {shown}" in lines
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("arguments", "words"),
+    [
+        (["--decode", "--call", "api:charges"], "charged 250"),
+        (["--decode", "--", "cat"], '{"cents":250}'),
+        (["--call", "api:charges"], "--decode to kraft work"),
+    ],
+)
+def test_a_job_with_a_schema_is_decoded_on_request(work, kraft_client, topic, arguments, words):
+    schema = {"type": "record", "name": "Order", "fields": [{"name": "cents", "type": "long"}]}
+    kraft_client.api.register_schema(f"{topic}-value", {"schema": json.dumps(schema)})
+    kraft_client.api.update_group_config_batch(topic, {"data": [{"name": "share.delivery.count.limit", "value": "1"}]})
+    kraft_client.send(topic, {"cents": 250}, schema=True)
+    with work("--drain", *arguments) as worker:
+        assert words in "".join(worker.communicate(timeout=60))
 
 
 @pytest.mark.long
