@@ -133,15 +133,16 @@ class Record(Struct, gc=False):
         class and converted to it.
         """
         content = b"null" if self.value is None else self.value
-        if model is not Any and hasattr(model, "model_validate_json"):
-            if _schema_advice(content) is None:
-                return model.model_validate_json(content)
-            model = Any  # this fails below, with the advice
         try:
+            if model is not Any and hasattr(model, "model_validate_json"):
+                return model.model_validate_json(content)
             return _decode_json(content) if model is Any else msgspec.json.decode(content, type=model)
         except msgspec.DecodeError as error:
-            reason = _schema_advice(content) or error
-            raise ValueError(f"the value at offset {self.offset} of {self.topic}-{self.partition}: {reason}") from None
+            reason: str | None = _schema_advice(content) or str(error)
+        except ValueError:  # Pydantic's error, which applications catch by its class
+            if (reason := _schema_advice(content)) is None:
+                raise
+        raise ValueError(f"the value at offset {self.offset} of {self.topic}-{self.partition}: {reason}") from None
 
 
 def _schema_advice(content: bytes) -> str | None:

@@ -35,15 +35,16 @@ class TaskHolder:
 
         Call it before the coroutine is awaited, because `asyncio.wait_for` may run the coroutine in another task.
         """
+        if last is not None and not last._is_unclaimed:
+            known = last._task
+            # With the loop as its argument, `current_task` makes no system call.
+            if asyncio.current_task(last._loop) is known and known.cancelling() == last._cancellations_count:
+                return last
         try:
             task = asyncio.current_task()
         except RuntimeError:  # another thread prepares the coroutine for `run_coroutine_threadsafe`
             return None
-        if task is None:
-            return None
-        if last is None or task is not last._task or last._is_unclaimed:
-            return cls(task)
-        return last if task.cancelling() == last._cancellations_count else cls(task)
+        return None if task is None else cls(task)
 
     def is_waiting(self) -> bool:
         """Whether this is the calling task, or waits for the calling task and was not cancelled."""

@@ -124,6 +124,6 @@ def test_json_names_the_schema_of_a_value_that_was_not_decoded(model):
     with pytest.raises(ValueError, match=r"offset 3 of orders-0: .* schema of id 258\. .*schema=True.*--decode"):
         Record("orders", offset=3, value=b"\0\0\0\1\2\xf4\3").json(*model)
     for value in (b"{", b"\0\0\1", (17).to_bytes(8)):
-        with pytest.raises(ValueError, match="JSON|truncated") as raised:
+        with pytest.raises(ValueError, match=r"JSON|truncated") as raised:
             Record(value=value).json(*model)
         assert "schema" not in str(raised.value)
