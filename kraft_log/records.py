@@ -12,6 +12,8 @@ from typing import Any, Final, Literal, NamedTuple, TypeAlias, TypeVar, overload
 import msgspec
 from msgspec import Struct, field
 
+from kraft_log.core.hidden_locals import hide_locals
+
 T = TypeVar("T")
 _decode_json: Final = msgspec.json.Decoder().decode
 _SCHEMA_MARK: Final = b"\0"
@@ -115,9 +117,13 @@ class Record(Struct, gc=False):
     @property
     def text(self) -> str:
         """The value decoded as UTF-8. Raises ValueError if the value is null or is not valid UTF-8."""
-        if self.value is None:
-            raise ValueError(f"the value at offset {self.offset} of {self.topic}-{self.partition} is null, not text")
-        return self.value.decode()
+        try:
+            if self.value is None:
+                raise self._invalid(" is null, not text")
+            return self.value.decode()
+        except ValueError as error:
+            hide_locals(error)
+            raise
 
     @overload
     def json(self) -> Any: ...
@@ -133,16 +139,23 @@ class Record(Struct, gc=False):
         class and converted to it.
         """
         content = b"null" if self.value is None else self.value
-        try:
-            if model is not Any and hasattr(model, "model_validate_json"):
-                return model.model_validate_json(content)
-            return _decode_json(content) if model is Any else msgspec.json.decode(content, type=model)
-        except msgspec.DecodeError as error:
-            reason: str | None = _schema_advice(content) or str(error)
-        except ValueError:  # Pydantic's error, which applications catch by its class
-            if (reason := _schema_advice(content)) is None:
-                raise
-        raise ValueError(f"the value at offset {self.offset} of {self.topic}-{self.partition}: {reason}") from None
+        try:  # `hides_locals` would double the time of a call
+            try:
+                if model is not Any and hasattr(model, "model_validate_json"):
+                    return model.model_validate_json(content)
+                return _decode_json(content) if model is Any else msgspec.json.decode(content, type=model)
+            except msgspec.DecodeError as error:
+                reason: str | None = _schema_advice(content) or str(error)
+            except ValueError:  # Pydantic's error, which applications catch by its class
+                if (reason := _schema_advice(content)) is None:
+                    raise
+            raise self._invalid(f": {reason}") from None  # noqa: TRY301 - this frame has the value too
+        except BaseException as error:
+            hide_locals(error)
+            raise
+
+    def _invalid(self, problem: str) -> ValueError:
+        return ValueError(f"the value at offset {self.offset} of {self.topic}-{self.partition}{problem}")
 
 
 def _schema_advice(content: bytes) -> str | None:
@@ -186,23 +199,25 @@ class Job(Record, gc=False, kw_only=True):
 class JobStatus(Struct, frozen=True):
     """What the cluster knows about the job that a reference names."""
 
-    state: Literal["scheduled", "waiting", "running", "delayed", "dead", "finished", "gone", "unknown"]
+    state: Literal["scheduled", "waiting", "running", "delayed", "dead", "finished", "discarded", "gone", "unknown"]
     """A `scheduled` job is not due yet, and a `delayed` job waits for its retry.
 
-    A `gone` job has left no record, as after its retention. For `gone` and `unknown`, `note` says why.
+    A `finished` job has succeeded, unless it `is_cancelled`. A `discarded` job has ended without success, and has no
+    dead letter that waits. A `gone` job has left no record, as after its retention. For `discarded`, `gone` and
+    `unknown`, `note` says why.
     """
     delivery_count: int | None = None
     """How often an unfinished or dead job has been delivered."""
     error: str | None = None
     """The last error of an unfinished or dead job, if the client may read the queue's dead letters."""
     is_cancelled: bool = False
-    """Whether the job was cancelled. A partition remembers that for its last 100 cancelled jobs that have ended."""
+    """Whether the job was cancelled. A partition remembers that for its last 1,000 cancelled jobs that have ended."""
     note: str | None = None
     """What the job waits for besides a free worker, or what its state means."""
 
 
-CancelOutcome: TypeAlias = Literal["cancelled", "requested", "finished", "dead", "gone", "unknown"]
-"""What a cancel has done. The last four are the states of a job that it has left alone."""
+CancelOutcome: TypeAlias = Literal["cancelled", "requested", "finished", "dead", "discarded", "gone", "unknown"]
+"""What a cancel has done. The last five are the states of a job that it has left alone."""
 
 
 class JobCounts(NamedTuple):
