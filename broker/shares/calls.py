@@ -334,6 +334,8 @@ class LetterAction(IntEnum):
     DISCARD = 2
     COUNT = 3
     """Like `LOOK`, but without checking that the job's record is still there."""
+    FIND = 4
+    """Like `LOOK`, but a letter counts as cleared if its job has had another end since (metadata version 17)."""
 
 
 class LetterFate(IntEnum):
@@ -412,13 +414,16 @@ class ReadLetterContents(BrokerCall[tuple[LetterPage, dict[int, LetterContent]]]
     read: ReadDeadLetters
 
 
-JobState: TypeAlias = Literal["running", "dying", "waiting", "delayed", "finished", "gone", "unwritten"]
+JobState: TypeAlias = Literal[
+    "running", "dying", "waiting", "delayed", "finished", "gone", "unwritten", "dead", "discarded", "unknown"
+]
+"""The last three states exist from metadata version 17 on. Until then, such jobs are `finished` or `gone`."""
 CANCELLED_AHEAD: Final = "it is cancelled, and gets its dead letter when the queue reaches it"
 """The note of a dying job that an operator has cancelled before the queue has reached it."""
 
 
 class JobReport(Struct, frozen=True, array_like=True):
-    """What a leader knows of one record in a group. To the leader, a job with a dead letter is finished."""
+    """What a leader knows of one record in a group."""
 
     partition: SharedPartition
     offset: int
@@ -505,6 +510,10 @@ class CheckLetterCopy(BrokerCall[LetterFate], frozen=True, array_like=True):
     claim: LetterClaim
     fields: bytes
     """The record's encoded key, value and headers."""
+
+
+class BeginResend(CheckLetterCopy, frozen=True, array_like=True):
+    """Ask the same, and have the leader store that the job is resent before it says yes (metadata version 17)."""
 
 
 # ---- over the record link: references of jobs (metadata version 16)

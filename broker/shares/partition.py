@@ -13,6 +13,7 @@ Invariants:
   than unfinished records.
 - Q7: a delivery that its worker can't have begun does not count, up to `LOST_DELIVERIES_MAX` times for a record.
 - Q9: in an ordered queue, a blocked record becomes available as soon as it is the head of its key's line.
+- Q11: each end of a record other than an accept is noted in `endings` or in `cancels`.
 """
 
 from bisect import bisect_left, bisect_right
@@ -23,7 +24,8 @@ from typing import Final, NamedTuple
 from msgspec import structs
 
 from broker.groups.share.cancels import Cancels
-from broker.groups.share.state import CancelKind, RecordState, ShareState, StoredRange, Verdict
+from broker.groups.share.endings import Endings
+from broker.groups.share.state import CancelKind, Ending, RecordState, ShareState, StoredRange, Verdict
 from broker.shares.deliveries import Deliveries, DeliveryTotals, Outcome
 from broker.shares.key_order import KeyOrder
 from broker.shares.limits import Backlog, Limits
@@ -100,7 +102,8 @@ class SharePartition(OffsetRuns):
         self.limits = limits
         self.epoch = stored.epoch
         self.reset_epoch = stored.reset_epoch
-        self.cancels = Cancels(stored)
+        self.endings = Endings(stored)
+        self.cancels = Cancels(stored, self.endings)
         self.cancelled_count = stored.cancelled_count
         self.has_rejected_ahead = False
         """Set when the queue has reached a job of `reject_ahead`. The driver resets it, and stores the state."""
@@ -140,6 +143,7 @@ class SharePartition(OffsetRuns):
 
     def begin_at(self, offset: int) -> None:
         """Let a group that has given out nothing yet begin at a later offset."""
+        self.endings.note(max(0, self.next_offset), offset, Ending.SKIPPED)
         self.next_offset = max(self.next_offset, offset)
         self._pass_cancelled()
 
@@ -245,7 +249,9 @@ class SharePartition(OffsetRuns):
         new_count = max(0, end - self.next_offset)
         if cancelled_count := self.cancels.finished_ahead_count(end):
             new_jobs = JobCount(*(max(0, bound - cancelled_count) for bound in new_jobs))
-        known_count = self._finish_unlocked(first, end) - new_count
+        if new_jobs.at_most:  # markers alone must not use up the endings
+            self.endings.note(self.next_offset, end, Ending.EXPIRED)
+        known_count = self._finish_unlocked(first, end, Ending.EXPIRED) - new_count
         if known_count or new_jobs.at_most:
             self.expired_count += known_count + new_jobs.at_most
             self.expired_count_min += known_count + new_jobs.at_least
@@ -255,19 +261,30 @@ class SharePartition(OffsetRuns):
     def drop(self, first: int, end: int) -> None:
         """Finish the offsets [first, end) and count them as dropped. Locked offsets stay unfinished."""
         cancelled_count = self.cancels.finished_ahead_count(end)
-        self.dropped_count += self._finish_unlocked(first, end) - cancelled_count
+        self.endings.note(self.next_offset, end, Ending.DROPPED)
+        self.dropped_count += self._finish_unlocked(first, end, Ending.DROPPED) - cancelled_count
 
     def truncate(self, end: int) -> None:
         """Forget all offsets from `end` on, because the log was truncated there and other records get these offsets."""
         self.cancels.truncate(end)
+        self.endings.truncate(end)
         if end < self.next_offset:
             self._remove(self._slice_runs(end, self.next_offset))
             self.next_offset = end
 
-    def _finish_unlocked(self, first: int, end: int) -> int:
-        """Finish the offsets [first, end) that have no lock, including new offsets, and return their number."""
+    def _fail(self, runs: list[OffsetRun], ending: Ending) -> int:
+        """Finish the runs without success, and return the number of their records."""
+        for run in runs:
+            self.endings.note(run.first, run.end, ending)
+        return self._remove(runs)
+
+    def _finish_unlocked(self, first: int, end: int, ending: Ending) -> int:
+        """Finish the offsets [first, end) that have no lock, including new offsets, and return their number.
+
+        `ending` is not noted for the new offsets, because only the caller knows whether they were jobs.
+        """
         assert first <= self.next_offset, (first, self.next_offset)
-        count = self._remove([run for run in self._slice_runs(first, end) if run.state is not ACQUIRED])
+        count = self._fail([run for run in self._slice_runs(first, end) if run.state is not ACQUIRED], ending)
         if end > self.next_offset:
             count += end - self.next_offset
             self.next_offset = end
@@ -401,8 +418,11 @@ class SharePartition(OffsetRuns):
         """Finish the loaded jobs whose cancel was requested, and whose locks have ended with the former leader."""
         for offset in list(self.cancels.requested):
             runs = self._slice_runs(offset, offset + 1)
-            if not runs:  # an operator has skipped the job
+            if offset >= self.next_offset:
                 self.cancels.forget(offset)
+            elif not runs:  # an operator has skipped the job
+                self.cancelled_count += 1
+                self.cancels.finish(offset)
             elif runs[0].state is not ACQUIRED:
                 self._end_requested(runs)
 
@@ -554,7 +574,7 @@ class SharePartition(OffsetRuns):
                 run.past = Past(last_lock=run.lock, given_up_ms=now_ms)
                 self._set(run, state, NEVER_MS)
         else:
-            self.dropped_count += self._remove(runs)
+            self.dropped_count += self._fail(runs, Ending.DROPPED)
 
     # ---- time
 
@@ -628,8 +648,9 @@ class SharePartition(OffsetRuns):
         """Make a finished record available again, with a delivery count of 0."""
         assert offset < self.next_offset, (offset, self.next_offset)
         assert not self.is_unfinished(offset), offset
+        assert not self.cancels.is_by_reference(offset), offset
         index = bisect_right(self._firsts, offset)
-        self.cancels.forget(offset)
+        self.endings.note(offset, offset + 1, None)
         self._set(self._add(offset, offset + 1, 0), AVAILABLE, NEVER_MS)
         # `_add` has appended the run, so move it to its position in the order of offsets.
         self._runs.insert(index, self._runs.pop())
@@ -647,7 +668,8 @@ class SharePartition(OffsetRuns):
 
     def finish_dead_letters(self, first: int, end: int) -> None:
         """Finish the records in [first, end) whose dead letters have been written, and count them as dead."""
-        self.dead_count += self._remove([run for run in self._slice_runs(first, end) if run.state >= REJECTED])
+        dying = [run for run in self._slice_runs(first, end) if run.state >= REJECTED]
+        self.dead_count += self._fail(dying, Ending.DEAD)
 
     # ---- the stored form
 
@@ -658,8 +680,10 @@ class SharePartition(OffsetRuns):
         if form is Form.CHANGE:
             changed = self._changed.items()
             ranges = [StoredRange(at) if run is None else run.stored(now_ms, wall_ms) for at, run in changed]
+            endings = list(self.endings.changed.values())
         else:
             ranges = [run.stored(now_ms, wall_ms) for run in self._runs]
+            endings = list(self.endings.ranges)
         return structs.replace(
             self._stored,
             sequence=sequence,
@@ -673,6 +697,9 @@ class SharePartition(OffsetRuns):
             expired_count_min=self.expired_count_min,
             whole_from_offset=self.whole_from_offset,
             written_at_ms=wall_ms if self.counts[DELAYED] else 0,
+            endings=endings,
+            endings_known_from=self.endings.known_from,
+            cancels_known_from=self.endings.cancels_known_from,
             cancels=self.cancels.stored(is_change=form is Form.CHANGE) if self.cancels.is_used else [],
             cancelled_count=self.cancelled_count,
         )
@@ -682,3 +709,4 @@ class SharePartition(OffsetRuns):
         self._changed = {}
         self.finished = []
         self.cancels.changed = {}
+        self.endings.changed = {}

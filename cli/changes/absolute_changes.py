@@ -65,6 +65,7 @@ def _new_offset(row: ResetOffsetData) -> NewOffset:
         "replayed_count": row["replayed_count"],
         "skipped_count": row["skipped_count"],
         "dead_count": row["dead_count"],
+        "cancelled_count": row["cancelled_count"],
     }
 
 

@@ -42,6 +42,7 @@ def resend_letter(client: HttpClient, group: str, letter_topic: str, letter: Dea
     """
     if (copy := _read_copy(client, letter_topic, letter)) is None:
         return f"it has left {letter_topic}"
+    copy["begins_resend"] = True
     if (problem := client.api.check_share_group_letter_copy(group, copy)["problem"]) is not None:
         return problem
     record: ProduceRequest = {

@@ -82,9 +82,10 @@ class NewOffset(GroupPartition):
     By default, only an offset before the group's present offset is a replay.
     """
     replayed_count: CountField | None = None
-    """The count from the dry run. If this or one of the next two counts would now be higher, the response is 409."""
+    """The count from the dry run. If this or one of the next three counts would now be higher, the response is 409."""
     skipped_count: CountField | None = None
     dead_count: CountField | None = None
+    cancelled_count: CountField | None = None
 
 
 class GroupOffsetReset(Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
@@ -133,6 +134,8 @@ class ResetOffsetData(ConsumerGroupOffsetData, tag="KafkaConsumerGroupOffset"):
     """How many unread records or unfinished jobs are skipped."""
     dead_count: int | None = None
     """How many dead letters stop waiting, because their jobs run again. Null if the group is not a queue."""
+    cancelled_count: int = 0
+    """At most how many of the replayed jobs were cancelled, but would run because the queue has forgotten that."""
 
 
 class ResetOffsetDataList(Listing, tag="KafkaConsumerGroupOffsetList"):
@@ -237,6 +240,7 @@ async def reset_offsets(
             replayed_count=effect.replayed_count,
             skipped_count=effect.skipped_count,
             dead_count=effect.dead_count if is_share else None,
+            cancelled_count=effect.cancelled_count,
         )
 
     answer = links.list_of(ResetOffsetDataList, offsets_path(received.group_id), ())

@@ -61,8 +61,13 @@ class CancelRefRequest(Struct, forbid_unknown_fields=True):
 
 
 class JobStateData(Answer):
-    state: Literal["scheduled", "waiting", "running", "delayed", "dead", "finished", "gone", "unknown"]
-    """A `scheduled` job is not due yet, and a `delayed` job waits for its retry. A `gone` job has left no record."""
+    state: Literal["scheduled", "waiting", "running", "delayed", "dead", "finished", "discarded", "gone", "unknown"]
+    """A `scheduled` job is not due yet, and a `delayed` job waits for its retry. A `gone` job has left no record.
+
+    A `finished` job has succeeded, unless it `is_cancelled`. A `discarded` job has ended without success, and has no
+    dead letter that waits. A job is `unknown` if it is older than the failures and cancels that its partition
+    remembers, or if its dead letter may have been resent.
+    """
     topic_name: str
     partition_id: int | None
     """The job's partition. This and `offset` are null unless its record or its dead letter was found."""
@@ -74,14 +79,14 @@ class JobStateData(Answer):
     is_cancelled: bool
     """Whether the job was cancelled by its reference.
 
-    A partition remembers that for its last 100 such jobs that the queue has passed, and a schedule for ten minutes.
+    A partition remembers that for its last 1,000 such jobs that the queue has passed, and a schedule for ten minutes.
     """
     note: str | None
     """What the job waits for besides a free worker, or what its state means."""
 
 
 class CancelRefResponse(Answer):
-    result: Literal["cancelled", "requested", "finished", "dead", "gone", "unknown"]
+    result: Literal["cancelled", "requested", "finished", "dead", "discarded", "gone", "unknown"]
     """After `cancelled` the job never begins. After `requested` it is running, and gets no further delivery.
 
     Any other value is the state of a job that was left alone.
@@ -122,7 +127,7 @@ async def post_cancel_ref(received: GroupRequest, body: CancelRefRequest) -> Can
     """
     job = await _Trail(received, body.ref, cancels=True).follow()
     if not job.is_cancelled:
-        assert job.state in ("finished", "dead", "gone", "unknown"), job.state
+        assert job.state in ("finished", "dead", "discarded", "gone", "unknown"), job.state
         return CancelRefResponse(result=job.state, job=job)
     log_change({"change": "cancel job", "name": received.group_id, "jobs": [body.ref], "count": 1}, "done")
     return CancelRefResponse(result="requested" if job.state == "running" else "cancelled", job=job)
@@ -209,9 +214,7 @@ class _Trail:
             return self._without_place("gone", "its topic was recreated with fewer partitions")
         partition = SharedPartition(topic.topic_id, job.partition)
         call = (CancelRef if self._cancels else FindRef)(self._received.group_id, partition, job.offset, job.digest)
-        report = await call_leader(self._received.context, partition, call, is_write=self._cancels)
-        if report.refusal is not None:
-            raise ApiError(409, NOT_CANCELLABLE, f"the job can't be cancelled: {report.refusal}")
+        report = await self._ask_leader(call)
         if not report.may_be_dead:
             return self._reported(job, report)
         position = {"partition": job.partition, "offset": job.offset}
@@ -219,18 +222,26 @@ class _Trail:
         # Without the record, only the copy in a dead letter shows that it is this job's.
         digest = job.digest if report.timestamp_ms is None else None
         letter = await self._find_letter(topic, headers, report.timestamp_ms or 0, digest)
-        if letter is None and self._may_have_lost and digest is None:
+        if letter is None and self._may_have_lost and digest is None and report.job.state == "finished":
             _, letter, is_certain = await find_job_and_letter(
                 self._received, FindJob(call.group_id, partition, job.offset)
             )
             if not is_certain:
                 return self._without_place("unknown", _LOST_LETTERS)
-        return self._reported(job, report) if letter is None else self._dead(letter)
+        if letter is not None:
+            return self._dead(letter)
+        return self._reported(job, await self._ask_leader(call))  # the letter may have been cleared during the search
+
+    async def _ask_leader(self, call: FindRef) -> RefReport:
+        report = await call_leader(self._received.context, call.partition, call, is_write=self._cancels)
+        if report.refusal is not None:
+            raise ApiError(409, NOT_CANCELLABLE, f"the job can't be cancelled: {report.refusal}")
+        return report
 
     def _reported(self, job: WrittenJob, report: RefReport) -> JobStateData:
         found = report.job
-        if found.state == "gone":
-            return self._without_place("gone", found.note)
+        if report.timestamp_ms is None:
+            return self._without_place(found.state, found.note)
         # A reason may quote the record, so it needs the same permission as in a dead letter.
         shows_reason = client_rights().may(Operation.READ, ResourceType.TOPIC, self._letters_name or job.topic)
         return structs.replace(

@@ -1,7 +1,7 @@
 """`GET Q/jobs`: lists a queue's running and delayed jobs, or says what state one record has in the group.
 
-The group's coordinator asks the leaders (`broker/shares/admin/job_reports.py`). Nothing is stored for this route, so it
-can't say how or when a finished job has ended, unless the job has a dead letter.
+The group's coordinator asks the leaders (`broker/shares/admin/job_reports.py`). Nothing is stored for a success, so the
+route can't say when a finished job has ended.
 """
 
 import asyncio
@@ -54,11 +54,14 @@ class JobData(Answer):
     topic_name: str
     partition_id: int
     offset: int
-    state: Literal["running", "delayed", "waiting", "dying", "dead", "finished", "ended", "gone", "unwritten"]
+    state: Literal[
+        "running", "delayed", "waiting", "dying", "dead", "finished", "discarded", "ended", "gone", "unwritten"
+    ]
     """A `dying` job waits for its dead letter to be written.
 
-    `dead`, `finished`, `ended`, `gone` and `unwritten` occur only for a given `offset`.
-    `ended` means finished or dead. `gone` means that the log has no job at this offset, and `unwritten` not yet.
+    `dead` and the later states occur only for a given `offset`. A `finished` job has succeeded or was cancelled, and a
+    `discarded` job has ended without success. `ended` means that the queue does not know how the job has ended.
+    `gone` means that the log has no job at this offset, and `unwritten` not yet.
     """
     delivery_count: int | None
     """How often the job has been delivered so far, or null if that is no longer known."""
@@ -128,7 +131,7 @@ async def get_jobs(received: GroupRequest, query: JobQuery) -> ListReply[JobList
             topic_name=topic,
             partition_id=job.partition.partition,
             offset=job.offset,
-            state=job.state,
+            state="ended" if job.state == "unknown" else job.state,
             delivery_count=job.delivery_count,
             running_ms=job.running_ms,
             next_try_ms=job.next_try_ms,
@@ -168,7 +171,7 @@ def _check_choice(query: JobQuery, partitions_count: int) -> None:
 
 def _with_letter(job: JobData, letter: DeadLetter | None, *, is_certain: bool) -> JobData:
     if letter is None:
-        return job if is_certain or job.state == "gone" else structs.replace(job, state="ended", note=UNSEARCHED)
+        return job if is_certain or job.state != "finished" else structs.replace(job, state="ended", note=UNSEARCHED)
     return structs.replace(
         job,
         state="dead",

@@ -22,7 +22,8 @@ from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.routing.route import SecondCopy
 from api.http.shares.dead_letters import PROBLEMS
 from api.http.shares.partition_calls import at_queue_coordinator, call_leader, find_partitions
-from broker.shares.calls import CheckLetterCopy, LetterClaim, LetterFate
+from broker.shares.calls import BeginResend, CheckLetterCopy, LetterClaim, LetterFate
+from metadata import features
 from wire.records import encode_headers, varint
 
 
@@ -43,6 +44,8 @@ class LetterCopy(Struct, forbid_unknown_fields=True):
     value: bytes | None = None
     headers: Annotated[list[CopiedHeader], Meta(max_length=HEADERS_MAX)] = []
     """The headers of the original record, without those that the dead letter has added."""
+    begins_resend: bool = False
+    """Set this if you will write the record unless there is a problem. The job's state is then `unknown`."""
 
 
 class CopyCheck(Answer):
@@ -64,11 +67,14 @@ class CopyCheck(Answer):
 async def post_check_copy(received: GroupRequest, body: LetterCopy) -> CopyCheck:
     """Check that a record is a true copy of a dead letter's expired job, before you write it again.
 
-    The route changes nothing.
+    Without `begins_resend`, the route changes nothing.
     """
     (partition,) = find_partitions(received, [(body.topic_name, body.partition_id)])
     parts = [varint(-1) if part is None else varint(len(part)) + part for part in (body.key, body.value)]
     fields = b"".join([*parts, encode_headers([(header.name, header.value) for header in body.headers])])
-    call = CheckLetterCopy(received.group_id, partition, LetterClaim(body.offset, body.seal), fields)
-    fate = await call_leader(received.context, partition, call, is_write=False)
+    has_version = received.context.node.image.cluster_metadata_version >= features.KNOWN_OUTCOMES
+    is_write = body.begins_resend and has_version
+    kind = BeginResend if is_write else CheckLetterCopy
+    call = kind(received.group_id, partition, LetterClaim(body.offset, body.seal), fields)
+    fate = await call_leader(received.context, partition, call, is_write=is_write)
     return CopyCheck(problem=None if fate is LetterFate.WAITING else PROBLEMS[fate])

@@ -1,25 +1,27 @@
 """The cancelled jobs of one queue that its runs can't express. Pure, and a part of `SharePartition` (Q2).
 
 These are the jobs that the queue has not reached, and the running jobs. The last finished ones are remembered too, so
-that a repeated cancel gets the same response as the first, even from the next leader.
+that no replay runs them, and a repeated cancel gets the same response as the first, even from the next leader.
 """
 
 from bisect import bisect_left, insort
 from typing import Final
 
+from broker.groups.share.endings import Endings
 from broker.groups.share.state import CancelKind, ShareState, StoredRange
 
 AHEAD_MAX: Final = 10_000
 """The most cancelled jobs of a partition that its queue has not reached."""
-REMEMBERED_MAX: Final = 100
+REMEMBERED_MAX: Final = 1_000
 
 
 class Cancels:
     """The kind of cancel for each offset, with the changes since the last write."""
 
-    __slots__ = ("_kinds", "_remembered", "ahead", "changed", "is_used", "requested")
+    __slots__ = ("_endings", "_kinds", "_remembered", "ahead", "changed", "is_used", "requested")
 
-    def __init__(self, stored: ShareState) -> None:
+    def __init__(self, stored: ShareState, endings: Endings) -> None:
+        self._endings = endings
         self.is_used = bool(stored.cancels)
         self.ahead: list[int] = []
         """The sorted offsets that the queue has not reached."""
@@ -39,6 +41,10 @@ class Cancels:
 
     def kind_at(self, offset: int) -> CancelKind | None:
         return self._kinds.get(offset)
+
+    def is_by_reference(self, offset: int) -> bool:
+        """Return whether this job is known to be cancelled by its reference, so that it must not run again."""
+        return self._kinds.get(offset) in (CancelKind.FINISHED, CancelKind.REQUESTED)
 
     def finished_ahead_count(self, end: int) -> int:
         """Return how many of the offsets below `end` that the queue has not reached are counted as cancelled."""
@@ -100,4 +106,6 @@ class Cancels:
             return
         self._remembered[offset] = None
         if len(self._remembered) > REMEMBERED_MAX:
-            self.forget(next(iter(self._remembered)))
+            oldest = next(iter(self._remembered))
+            self.forget(oldest)
+            self._endings.on_cancel_forgotten(oldest)

@@ -1,7 +1,7 @@
 """What a reset makes of a share group's state in one partition. This module is pure.
 
 A *replay* begins again at an offset, so that every later record is a new job, except for the cancelled jobs that the
-queue has not passed. A *skip* only finishes the jobs before its offset, and keeps all other jobs' states and the dead
+queue remembers. A *skip* only finishes the jobs before its offset, and keeps all other jobs' states and the dead
 letters. So a skip never makes a finished job run again (Q1).
 """
 
@@ -9,7 +9,18 @@ from typing import NamedTuple
 
 from msgspec import structs
 
-from broker.groups.share.state import NOT_STARTED, CancelKind, ShareState, StoredRange, StoredReason
+from broker.groups.share.endings import Endings
+from broker.groups.share.state import (
+    NOT_RECORDED,
+    NOT_REPLAYED,
+    NOT_STARTED,
+    CancelKind,
+    Ending,
+    ShareState,
+    StoredRange,
+    StoredReason,
+    WaitingLetters,
+)
 
 
 class ResetEffect(NamedTuple):
@@ -21,14 +32,19 @@ class ResetEffect(NamedTuple):
     """How many unfinished jobs never run."""
     dead_count: int = 0
     """How many dead letters stop waiting, because their jobs run again anyway."""
+    cancelled_count: int = 0
+    """How many of the jobs that run again may have been cancelled, because the queue has forgotten their cancels."""
 
 
 def after_reset(old: ShareState, wanted: ShareState, position: int, *, is_skip: bool) -> ShareState:
     """Return what a reset to `wanted` stores in place of `old`, with a new epoch that fences the partition's leader."""
     epoch = max(position, old.epoch + 1)
     has_started = old.next_offset != NOT_STARTED
+    state = _skipped_to(old, wanted) if is_skip and has_started else _with_cancels(_with_letters(wanted, old), old)
+    if _is_seek(wanted):
+        state = _with_endings(state, old, wanted.next_offset)
     return structs.replace(
-        _skipped_to(old, wanted) if is_skip and has_started else _with_cancels(_with_letters(wanted, old), old),
+        state,
         epoch=epoch,
         reset_epoch=epoch,
         trim_offset=old.trim_offset,
@@ -45,8 +61,15 @@ def effect_of(old: ShareState, offset: int, *, is_skip: bool) -> ResetEffect:
     skipped_count = passed_count + max(0, offset - old.next_offset)
     if is_skip:
         return ResetEffect(skipped_count=skipped_count)
+    kept_count = sum(
+        cancel.state == CancelKind.FINISHED and offset <= cancel.first_offset < old.next_offset
+        for cancel in old.cancels
+    )
+    replayed_count = max(0, old.next_offset - offset - later_count - kept_count)
+    doubtful_count = max(0, old.forgotten_cancels_end - offset)
     return ResetEffect(
-        replayed_count=max(0, old.next_offset - offset) - later_count,
+        replayed_count=replayed_count,
+        cancelled_count=min(replayed_count, doubtful_count, old.forgotten_cancels_count),
         skipped_count=skipped_count,
         dead_count=old.dead_count - _with_letters(ShareState(next_offset=offset), old).dead_count,
     )
@@ -75,28 +98,62 @@ def _ranges_from(state: ShareState, offset: int) -> list[StoredRange]:
     return ranges
 
 
+def _with_endings(state: ShareState, old: ShareState, offset: int) -> ShareState:
+    """Return the new `state` of a seek to `offset`, with the endings of `old` and of the jobs that it skips (Q11)."""
+    endings = Endings(old)
+    if not endings.has_begun:
+        return state
+    for jobs in old.ranges:
+        endings.note(jobs.first_offset, min(offset, jobs.first_offset + jobs.count), Ending.SKIPPED)
+    endings.note(old.next_offset, offset, Ending.SKIPPED)
+    endings.truncate(state.next_offset)
+    return endings.stored_in(state)
+
+
 def _with_cancels(state: ShareState, old: ShareState) -> ShareState:
-    """Return the new `state` of a reset, with the cancels that the `old` state's queue has yet to carry out (Q2)."""
+    """Return the new `state` of a replay or a restore, with the cancels that the `old` state remembers (Q2)."""
     cancels = {cancel.first_offset: cancel for cancel in state.cancels}
-    cancelled_count = state.cancelled_count
+    forgotten_count = max(state.forgotten_cancels_count, old.forgotten_cancels_count)
     for cancel in old.cancels:
         offset = cancel.first_offset
-        is_open = offset >= old.next_offset or cancel.state == CancelKind.REQUESTED
-        if is_open and offset >= state.next_offset and offset not in cancels:
-            kind = CancelKind.REJECTED if cancel.state == CancelKind.REJECTED else CancelKind.FINISHED
+        if offset not in cancels and (kind := _kept_kind(state, cancel)) is not None:
             cancels[offset] = structs.replace(cancel, state=int(kind))
-            cancelled_count += kind is CancelKind.FINISHED
     kept = [cancels[offset] for offset in sorted(cancels)]
-    return structs.replace(state, cancels=kept, cancelled_count=cancelled_count)
+    finished_count = sum(cancel.state == CancelKind.FINISHED for cancel in kept)
+    return structs.replace(state, cancels=kept, cancelled_count=forgotten_count + finished_count)
+
+
+def _kept_kind(state: ShareState, cancel: StoredRange) -> CancelKind | None:
+    """Return what an earlier cancel does in the new `state`, or None if that state does not need it."""
+    is_ahead = cancel.first_offset >= state.next_offset
+    if cancel.state == CancelKind.REJECTED:
+        return CancelKind.REJECTED if is_ahead else None
+    if state.range_at(cancel.first_offset) is not None:
+        return CancelKind.REQUESTED  # the job has no lock, so the leader ends it at once
+    return CancelKind.FINISHED if is_ahead or _is_seek(state) else None
+
+
+def _is_seek(wanted: ShareState) -> bool:
+    """Return whether the state is an operator's seek. A restored or mirrored state has a history of its own."""
+    return not wanted.sequence
 
 
 def _with_letters(state: ShareState, old: ShareState) -> ShareState:
     """Return the new `state` of a reset, with the dead letters of the `old` state that must keep waiting.
 
-    A range of letters stops waiting only if the reset makes all jobs of that range run again anyway.
+    A range of letters stops waiting only if the reset makes all jobs of that range run again anyway. The other
+    ranges note the replay, so that their retry can't run a job that has been cancelled since (Q2).
     """
     if state.seal_key:  # a backup brings its own letters
         return state
     waiting = [letters for letters in old.waiting_letters if letters.lowest_offset < state.next_offset]
+    if old.endings_known_from != NOT_RECORDED:
+        waiting = [_replayed_from(letters, state.next_offset) for letters in waiting]
     dead_count = max(state.dead_count, sum(letters.count for letters in waiting))
     return structs.replace(state, seal_key=old.seal_key, waiting_letters=waiting, dead_count=dead_count)
+
+
+def _replayed_from(letters: WaitingLetters, offset: int) -> WaitingLetters:
+    if letters.replayed_from != NOT_REPLAYED:
+        offset = min(offset, letters.replayed_from)
+    return structs.replace(letters, replayed_from=offset)

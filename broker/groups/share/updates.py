@@ -1,8 +1,8 @@
 """Stores a large queue state as a snapshot and a chain of updates, so that a write costs only what has changed.
 
 Pure. A *change* is a `ShareState` with all its numbers, but with only the changed entries in `ranges`, `cancels`,
-`waiting_letters` and `reasons`. An entry replaces the entry with the same first offset or number. A count of 0, or an
-empty reason, removes that entry. A change never alters `cleared_unsealed_offsets`.
+`endings`, `waiting_letters` and `reasons`. An entry replaces the entry with the same first offset or number. A count of
+0, or an empty reason, removes that entry. A change never alters `cleared_unsealed_offsets`.
 
 The snapshot and each update have a key of their own in the offsets topic. Invariant (Q5): the last values of these keys
 always give a state that a leader has written, wherever the log ends and however it is compacted. The reasons are:
@@ -21,7 +21,7 @@ from msgspec import structs
 
 from broker.groups.share.range_pages import RangePages
 from broker.groups.share.records import ShareStateUpdate
-from broker.groups.share.state import ShareState, StoredRange, StoredReason, WaitingLetters
+from broker.groups.share.state import EndedJobs, ShareState, StoredRange, StoredReason, WaitingLetters
 
 RANGE_BYTES: Final = 32
 OFFSET_BYTES: Final = 8
@@ -33,8 +33,8 @@ A job that is acquired and then accepted leaves nothing in the rewritten update,
 LISTED_RANGES_MAX: Final = 4_096
 """A state with more ranges keeps them in `RangePages`."""
 
-Entry = TypeVar("Entry", StoredRange, WaitingLetters)
-_first_offset: Final[Callable[[StoredRange], int]] = attrgetter("first_offset")
+Entry = TypeVar("Entry", StoredRange, WaitingLetters, EndedJobs)
+_first_offset: Final[Callable[[StoredRange | EndedJobs], int]] = attrgetter("first_offset")
 _first_number: Final[Callable[[WaitingLetters], int]] = attrgetter("first_number")
 
 
@@ -73,7 +73,7 @@ NO_CHAIN: Final = Chain()
 
 def size_bytes(state: ShareState) -> int:
     """Estimate the stored size of the lists in a state or a change."""
-    size = RANGE_BYTES * (len(state.ranges) + len(state.waiting_letters) + len(state.cancels))
+    size = RANGE_BYTES * (len(state.ranges) + len(state.waiting_letters) + len(state.cancels) + len(state.endings))
     for reason in state.reasons:
         size += len(reason.text) + OFFSET_BYTES * len(reason.offsets)
     return size + OFFSET_BYTES * len(state.cleared_unsealed_offsets)
@@ -81,7 +81,9 @@ def size_bytes(state: ShareState) -> int:
 
 def unchanged(state: ShareState) -> ShareState:
     """Return the change that has the numbers of `state`, and alters no list."""
-    return structs.replace(state, ranges=[], waiting_letters=[], reasons=[], cancels=[], cleared_unsealed_offsets=[])
+    return structs.replace(
+        state, ranges=[], waiting_letters=[], reasons=[], cancels=[], endings=[], cleared_unsealed_offsets=[]
+    )
 
 
 def applied(state: ShareState, change: ShareState) -> ShareState:
@@ -90,6 +92,7 @@ def applied(state: ShareState, change: ShareState) -> ShareState:
         change,
         ranges=_replaced_ranges(state.ranges, change.ranges) if change.ranges else state.ranges,
         cancels=_replaced(state.cancels, change.cancels, _first_offset) if change.cancels else state.cancels,
+        endings=_replaced(state.endings, change.endings, _first_offset) if change.endings else state.endings,
         waiting_letters=_replaced(state.waiting_letters, change.waiting_letters, _first_number),
         reasons=_replaced_reasons(state.reasons, change.reasons),
         cleared_unsealed_offsets=state.cleared_unsealed_offsets,
@@ -133,6 +136,7 @@ def _joined(state: ShareState, changes: Sequence[ShareState]) -> ShareState:
     ranges = {stored_range.first_offset: stored_range for change in changes for stored_range in change.ranges}
     letters = {letter_range.first_number: letter_range for change in changes for letter_range in change.waiting_letters}
     cancels = {cancel.first_offset: cancel for change in changes for cancel in change.cancels}
+    endings = {jobs.first_offset: jobs for change in changes for jobs in change.endings}
     texts = {offset: reason.text for change in changes for reason in change.reasons for offset in reason.offsets}
     return structs.replace(
         changes[-1],
@@ -141,6 +145,7 @@ def _joined(state: ShareState, changes: Sequence[ShareState]) -> ShareState:
         ],
         waiting_letters=list(letters.values()),
         cancels=list(cancels.values()),
+        endings=list(endings.values()),
         reasons=grouped_reasons(texts),
     )
 

@@ -1,15 +1,16 @@
 """Reports and cancels the job that a reference names, at the leader of its partition.
 
-Invariant (Q2): a job is reported as cancelled only after that is stored. Nothing is reported or changed unless the
-record at the offset has the reference's digest, because a recreated topic or a log loss gives offsets to other jobs.
+Invariant (Q2, Q11): a job is reported as cancelled or ended only after that is stored. Nothing is reported or changed
+unless the record at the offset has the reference's digest, because a recreated topic or a log loss gives offsets to
+other jobs.
 """
 
 from msgspec import structs
 
 from broker.clock import Clock
-from broker.groups.share.state import CancelKind
+from broker.groups.share.state import Ending
 from broker.shares.admin.job_actions import cancel_refusal
-from broker.shares.admin.job_reports import CANCELLED_NOTE, report_job
+from broker.shares.admin.job_reports import CANCELLED_NOTE, report_ending, report_job
 from broker.shares.admin.letter_review import JobReader
 from broker.shares.calls import CancelRef, FindRef, JobReport, RefReport
 from broker.shares.queue import Queue
@@ -21,7 +22,8 @@ async def find_ref(queue: Queue, call: FindRef, clock: Clock) -> RefReport:
     """Return the job's state. Raises RefusedError if the log can't be read now."""
     record = await _read(queue, call.offset)
     report = _report(queue, call, record, clock.monotonic_ms())
-    if report.is_cancelled and not queue.is_saved(queue.sequence):
+    is_final = report.is_cancelled or report.job.state in ("finished", "discarded")
+    if is_final and not queue.is_saved(queue.sequence):
         await queue.wait_until_stored(queue.sequence)
     return report
 
@@ -58,23 +60,30 @@ async def _read(queue: Queue, offset: int) -> tuple[int, bytes] | None:
 def _report(queue: Queue, call: FindRef, record: tuple[int, bytes] | None, now_ms: float) -> RefReport:
     offset = call.offset
     if record is None:
-        gone = JobReport(queue.partition, offset, "gone", note="its record has been deleted")
-        return RefReport(gone, may_be_dead=_may_be_dead(queue, offset))
+        return RefReport(_without_record(queue, offset), may_be_dead=_may_be_dead(queue, offset))
     timestamp_ms, fields = record
     if _digest_of(fields) != call.digest:
         note = "another record has its offset: its topic was recreated, or has lost records"
         return RefReport(JobReport(queue.partition, offset, "gone", note=note))
     job = report_job(queue, offset, now_ms)
-    is_cancelled = queue.core.cancels.kind_at(offset) in (CancelKind.FINISHED, CancelKind.REQUESTED)
-    may_be_dead = job.state == "finished" and not is_cancelled and _may_be_dead(queue, offset)
+    is_cancelled = queue.core.cancels.is_by_reference(offset)
+    may_be_dead = job.state in ("finished", "dead", "unknown") and not is_cancelled and _may_be_dead(queue, offset)
     return RefReport(job, is_cancelled, may_be_dead, timestamp_ms)
 
 
+def _without_record(queue: Queue, offset: int) -> JobReport:
+    """Return `gone`, or `unknown` if a copy of the job may have been resent."""
+    if (ended := report_ending(queue, offset)).state == "unknown":
+        return ended
+    return JobReport(queue.partition, offset, "gone", note="its record has been deleted")
+
+
 def _may_be_dead(queue: Queue, offset: int) -> bool:
-    return bool(queue.unsealed_count) or any(
-        letters.lowest_offset == offset or (letters.count > 1 and letters.lowest_offset < offset)
-        for letters in queue.letters.waiting
-    )
+    endings = queue.core.endings
+    if endings.has_begun and (ending := endings.at(offset)) is not Ending.UNKNOWN:
+        # A letter that has outlasted a replay may be all that is left of an expired job.
+        return ending is Ending.DEAD or (ending is Ending.EXPIRED and bool(queue.core.dead_count))
+    return bool(queue.unsealed_count) or any(letters.lowest_offset <= offset for letters in queue.letters.waiting)
 
 
 def _digest_of(fields: bytes) -> str | None:

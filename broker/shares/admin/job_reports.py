@@ -5,7 +5,7 @@ from typing import Final, get_args
 
 from msgspec import structs
 
-from broker.groups.share.state import CancelKind, RecordState
+from broker.groups.share.state import CancelKind, Ending, RecordState
 from broker.shares.admin.letter_review import JobReader
 from broker.shares.calls import CANCELLED_AHEAD, JobListing, JobReport, JobState, ListJobs
 from broker.shares.offset_runs import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, EXHAUSTED, REJECTED, OffsetRun
@@ -22,7 +22,19 @@ _STATES: Final[dict[RecordState, JobState]] = {
     EXHAUSTED: "dying",
 }
 _RANKS: Final = {state: rank for rank, state in enumerate(get_args(JobState))}
+ACCEPTED_NOTE: Final = "it was accepted"
 CANCELLED_NOTE: Final = "it was cancelled"
+_ENDINGS: Final[dict[Ending | None, tuple[JobState, str]]] = {
+    None: ("finished", ACCEPTED_NOTE),
+    Ending.UNKNOWN: ("unknown", "it is older than the failures and cancels that its partition remembers"),
+    Ending.DEAD: ("dead", "its dead letter waits"),
+    Ending.DISCARDED: ("discarded", "it has failed, and its dead letter was discarded"),
+    Ending.RESENT: ("unknown", "its record has been deleted, and its dead letter may have been resent as a new job"),
+    Ending.DROPPED: ("discarded", "it has failed or could not be read, and was dropped without a dead letter"),
+    Ending.SKIPPED: ("discarded", "it was skipped by the group's start or a seek"),
+    Ending.EXPIRED: ("discarded", "its record was missing or damaged when the queue needed it"),
+}
+"""The state and the note for each ending. None is a success."""
 
 
 def position_in_list(job: JobReport) -> tuple[object, ...]:
@@ -92,6 +104,8 @@ def report_job(queue: Queue, offset: int, now_ms: float) -> JobReport:
         return JobReport(*position, "finished", note=CANCELLED_NOTE)
     if cancel is CancelKind.REJECTED:
         return JobReport(*position, "dying", 0, reason=queue.letters.reason(offset), note=CANCELLED_AHEAD)
+    if offset < core.next_offset and core.endings.has_begun:
+        return report_ending(queue, offset)
     if offset < core.next_offset:
         ends = "dropped, " * bool(core.dropped_count) + "cancelled, " * bool(core.cancelled_count)
         note = f"it was accepted, {ends}skipped by the group's start or a seek, or its dead letter was discarded"
@@ -99,6 +113,12 @@ def report_job(queue: Queue, offset: int, now_ms: float) -> JobReport:
     if queue.settings.committed_only and offset >= queue.replica.log.last_stable_offset:
         return JobReport(*position, "waiting", 0, note="it is in or behind a transaction that is still open")
     return JobReport(*position, "waiting", 0, note=_obstacle(queue, offset))
+
+
+def report_ending(queue: Queue, offset: int) -> JobReport:
+    """Return the state of a job that has ended without a cancel, in a queue that records its endings (Q11)."""
+    state, note = _ENDINGS[queue.core.endings.at(offset)]
+    return JobReport(queue.partition, offset, state, note=note)
 
 
 def _report(queue: Queue, run: OffsetRun, offset: int, now_ms: float) -> JobReport:

@@ -240,7 +240,7 @@ class Routes:
     def check_share_group_letter_copy(self, group: str, body: api_types.LetterCopy) -> Call[api_types.CopyCheck]:
         """Check that a record is a true copy of a dead letter's expired job, before you write it again.
 
-        The route changes nothing.
+        Without `begins_resend`, the route changes nothing.
         """
         return build(
             f"POST /v3/clusters/-/share-groups/{segment(group)}/dead-letters:check-copy", body=body, shapes=("problem",)

@@ -161,6 +161,7 @@ class Walk:
             letters = self.draw.choice(waiting)
             self.letters.remove(letters.first_number + self.draw.randrange(letters.count))
             if letters.lowest_offset < self.core.next_offset and not self.core.is_unfinished(letters.lowest_offset):
+                self.core.cancels.forget(letters.lowest_offset)
                 self.core.revive(letters.lowest_offset)
         if self.draw.random() < 0.03:
             self.letters.note_cleared_unsealed(self.draw.randrange(100), is_last=False)

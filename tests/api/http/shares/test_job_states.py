@@ -76,7 +76,7 @@ async def test_each_record_has_a_state(queue):
 
 async def test_a_job_whose_letter_is_not_found_is_not_called_finished(queue, monkeypatch):
     monkeypatch.setattr(dead_letters, "WORK_S", -1)
-    assert (await found(queue, 1))["state"] == "ended"
+    assert (await found(queue, 1))["state"] == "dead"
 
 
 async def test_a_leader_that_does_not_answer_is_named(queue, monkeypatch):
