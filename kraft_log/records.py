@@ -79,6 +79,8 @@ class Schedule(Struct, frozen=True, kw_only=True, gc=False):
     """How many records a repeating schedule has skipped, because a later time was already due."""
     obstacle: str | None = None
     """Why the record is not written although it is due, or None. The cluster keeps retrying."""
+    ref: str | None = None
+    """The job's reference for `job_state` and `cancel_job`, if this call of `schedule` had a `deduplication_id`."""
 
 
 class Header(Struct, gc=False, frozen=True):

@@ -32,6 +32,8 @@ class Stored(Struct, frozen=True, array_like=True):
     is_replacement: bool
     missed_count: int
     """Or `DUPLICATE`, or `OUTDATED`."""
+    value_digest: str | None = None
+    """For the reference of a schedule with a deduplication id (metadata version 17). Older nodes skip it."""
 
     @property
     def is_duplicate(self) -> bool:
@@ -86,6 +88,23 @@ class FollowScheduledJob(BrokerCall[FollowedJob], frozen=True):
     """The time in the reference, which tells the job from later ones with its id."""
     cancels: bool
     """Whether to remove the schedule if it is pending. The answer is then `pending`."""
+
+
+class FollowUniqueJob(FollowScheduledJob, frozen=True):
+    """Asks the same for a reference that has the digest of the job's value (metadata version 17)."""
+
+    value_digest: str
+
+
+class FreeDeduplicationId(BrokerCall[None], frozen=True):
+    """Frees the deduplication id of a written job, unless a later job holds it (metadata version 17)."""
+
+    shard: int
+    topic_id: UUID
+    schedule_id: str
+    due_ms: int
+    """The time for which the job's record was written."""
+    value_digest: str
 
 
 class RestoreSchedules(BrokerCall[int], frozen=True):
@@ -200,6 +219,8 @@ COORDINATOR_CALLS: Final = (
     StoreSchedules,
     CancelSchedule,
     FollowScheduledJob,
+    FollowUniqueJob,
+    FreeDeduplicationId,
     RestoreSchedules,
     TransferSchedules,
     GetSchedule,

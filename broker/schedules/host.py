@@ -146,6 +146,8 @@ class ScheduleHost(CoordinatorHost["ScheduleShard"]):
             calls.StoreSchedules: changes.store,
             calls.CancelSchedule: changes.cancel,
             calls.FollowScheduledJob: changes.follow_job,
+            calls.FollowUniqueJob: changes.follow_job,
+            calls.FreeDeduplicationId: changes.free_deduplication_id,
             calls.RestoreSchedules: changes.restore,
             calls.TransferSchedules: changes.transfer,
             calls.GetSchedule: views.get,

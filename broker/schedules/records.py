@@ -7,16 +7,19 @@ then MessagePack. The time stands in front so that a new coordinator can order t
 |---|---|---|---|
 | schedule | the digest of its id | when it is due | a `Schedule` |
 | receipt | the digest of a request | when it expires | the request's answer |
-| receipt of a deduplication id | the digest of a topic and a schedule's id | when it expires | the schedule's time |
+| receipt of a deduplication id | the digest of a topic and a schedule's id | when it expires | see below |
 | receipt of a moved job | the digest of a topic, a schedule's id and its former time | when it expires | its time |
 | receipt of a cancelled job | the same, with the time in its reference | when it expires | nothing |
 | intent | the number of a partition | the time of its batch | an `Intent` |
+
+The receipt of a deduplication id has the schedule's time, and from metadata version 17 on a `Holder`. For a
+reference that has the digest of its job's value, that digest is a further part of the last two receipts' names.
 """
 
 import datetime as dt
 from contextlib import suppress
 from hashlib import blake2b
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 from uuid import UUID
 
 from msgspec import DecodeError as MessagePackError
@@ -61,6 +64,13 @@ class Intent(Struct, frozen=True, omit_defaults=True):
     (metadata version 8)."""
 
 
+class Holder(NamedTuple):
+    """What tells a job from the others with its deduplication id."""
+
+    due_ms: int
+    value_digest: str | None
+
+
 class _LastRun(Struct, gc=False):
     """The one field of a `Schedule` that `last_run_in` decodes."""
 
@@ -89,9 +99,14 @@ def deduplication_receipt(topic_id: UUID, schedule_id: str) -> bytes:
     return digest_of("deduplication receipt", topic_id.hex, schedule_id)
 
 
-def move_receipt(topic_id: UUID, schedule_id: str, due_ms: int) -> bytes:
-    """Return the digest of the receipt with the new time of the job that had this time."""
-    return digest_of("moved job", topic_id.hex, schedule_id, str(due_ms))
+def move_receipt(topic_id: UUID, schedule_id: str, due_ms: int, value_digest: str | None) -> bytes:
+    """Return the digest of the receipt with the new time of the job whose reference has these parts."""
+    return digest_of("moved job", topic_id.hex, schedule_id, str(due_ms), *filter(None, [value_digest]))
+
+
+def cancel_receipt(topic_id: UUID, schedule_id: str, due_ms: int, value_digest: str | None) -> bytes:
+    """Return the digest of the receipt which says that the job with this reference was cancelled before its time."""
+    return digest_of("cancelled job", topic_id.hex, schedule_id, str(due_ms), *filter(None, [value_digest]))
 
 
 def entry_key(topic_id: UUID, digest: bytes) -> bytes:

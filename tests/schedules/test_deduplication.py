@@ -6,7 +6,7 @@ from unittest.mock import patch
 from uuid import UUID
 
 import pytest
-from msgspec import msgpack
+from msgspec import defstruct, msgpack
 
 from broker.schedules import changes, client, core, host
 from broker.schedules.calls import Stored, StoreSchedules
@@ -93,7 +93,10 @@ async def test_d4_repeated_cancel_leaves_a_newer_job_with_the_same_deduplication
 
 def test_deduplicated_id_and_older_messages_stay_the_same():
     assert deduplicated_id("order-17") == "ac2caa56c6c132e19c53226f9f8a41dc"
-    assert msgpack.decode(msgpack.encode(Stored(5, is_replacement=False, missed_count=0))) == [5, False, 0]
+    former = defstruct("Stored", ["due_ms", "is_replacement", "missed_count"], array_like=True)
+    stored = Stored(5, is_replacement=False, missed_count=0)
+    assert msgpack.decode(msgpack.encode(stored), type=former) == former(5, False, 0)  # noqa: FBT003 - an array
+    assert msgpack.decode(msgpack.encode([5, False, 0]), type=Stored) == stored
     call = StoreSchedules(0, UUID(int=1), [], b"", [])
     assert b"deduplicated_ids" not in msgpack.encode(call)
 

@@ -43,6 +43,7 @@ from broker.schedules.cron_lines import standard_line, warnings_for
 from broker.schedules.records import deduplicated_id, digest_of
 from broker.schedules.timing import ID_CHARACTERS_MAX, next_times
 from broker.steps import collect, in_thread_if
+from kraft_log.core.queues.ref_texts import scheduled_ref
 from metadata.image import Topic
 
 IDEMPOTENCY_KEY: Final = "Idempotency-Key"
@@ -130,6 +131,8 @@ class ScheduleReceipt(Answer):
 
     `id` and `due` are then those of the first schedule.
     """
+    ref: str | UnsetType = UNSET
+    """The reference for `jobs:state` and `jobs:cancel-ref`, if the request has a `deduplication_id`."""
     next_times: list[str] | UnsetType = UNSET
     """The next three times of a repeating schedule, beginning with `due`."""
     cron: str | UnsetType = UNSET
@@ -283,7 +286,10 @@ async def _store(
     if stored[0].is_outdated:
         reason = f"the schedule {schedules[0].schedule_id!r} was delivered, cancelled or replaced meanwhile"
         raise ApiError(409, EXISTS, f"nothing was changed, because {reason}")
-    return await collect(_receipt_of(schedule, state) for schedule, state in zip(schedules, stored, strict=True))
+    return await collect(
+        _receipt_of(topic, schedule, state, has_ref=schedule.schedule_id in deduplicated_ids)
+        for schedule, state in zip(schedules, stored, strict=True)
+    )
 
 
 def _check_deduplication(text: str, *, is_allowed: bool) -> None:
@@ -296,7 +302,7 @@ def _check_deduplication(text: str, *, is_allowed: bool) -> None:
         raise bad_request(f"deduplication_id has 1 to {ID_CHARACTERS_MAX} characters, not {len(text)}")
 
 
-def _receipt_of(schedule: Schedule, state: Stored) -> ScheduleReceipt:
+def _receipt_of(topic: Topic, schedule: Schedule, state: Stored, *, has_ref: bool) -> ScheduleReceipt:
     timing = Timing() if state.is_duplicate else schedule.timing  # a duplicate's times are not those that are stored
     times = [date_time(time_ms) or "" for time_ms in next_times(timing, state.due_ms)]
     return ScheduleReceipt(
@@ -305,6 +311,7 @@ def _receipt_of(schedule: Schedule, state: Stored) -> ScheduleReceipt:
         is_replacement=state.is_replacement,
         missed_count=0 if state.is_duplicate else state.missed_count,
         is_duplicate=state.is_duplicate,
+        ref=scheduled_ref(topic.name, state.due_ms, schedule.schedule_id, state.value_digest) if has_ref else UNSET,
         next_times=times if timing.repeats else UNSET,
         cron=timing.cron or UNSET,
         warnings=warnings_for(timing.cron) if timing.cron else UNSET,

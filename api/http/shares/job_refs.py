@@ -194,18 +194,28 @@ class _Trail:
     async def _scheduled(self, topic: Topic, job: ScheduledJob) -> JobStateData:
         if self._cancels:  # all readers of the topic lose the record
             client_rights().require(WRITE_TOPIC[0], topic.name)
-        schedules = self._received.context.node.coordinators.schedules.client
-        fate, due_ms = await schedules.follow_job(topic, job.schedule_id, job.due_ms, cancels=self._cancels)
+        node = self._received.context.node
+        if job.digest is not None:
+            check_version(node.image, features.FREED_DEDUPLICATION_IDS, "this reference")
+        schedules = node.coordinators.schedules.client
+        fate, due_ms = await schedules.follow_job(topic, job, cancels=self._cancels)
         cancelled = structs.replace(self._without_place("finished", "it was cancelled"), is_cancelled=True)
         if fate == "pending":
             return cancelled if self._cancels else structs.replace(self._unplaced, state="scheduled", delivery_count=0)
         # A cancel frees a deduplication id, so even a cancelled job may have been enqueued again, and written.
         headers = [(ID_HEADER, job.schedule_id.encode()), (DUE_HEADER, b"%d" % due_ms)]
         async for partition, offset, digest in self._search(topic, headers, due_ms, due_ms + USUAL_DELAY_MS):
-            return await self._written(topic, WrittenJob(topic.name, partition, offset, digest))
+            if job.digest not in (None, digest):
+                continue
+            found = await self._written(topic, WrittenJob(topic.name, partition, offset, digest))
+            # A repeated cancel does this too, because the first one may have failed between its two steps.
+            has_ended = self._cancels and found.is_cancelled and found.state != "running"
+            if has_ended and node.image.cluster_metadata_version >= features.FREED_DEDUPLICATION_IDS:
+                await schedules.free_deduplication_id(topic, job.schedule_id, due_ms, digest)
+            return found
         if fate == "cancelled":
             return cancelled
-        if (letter := await self._find_letter(topic, headers, due_ms)) is not None:
+        if (letter := await self._find_letter(topic, headers, due_ms, job.digest)) is not None:
             return self._dead(letter)
         return self._without_place("gone", _NO_RECORD)
 

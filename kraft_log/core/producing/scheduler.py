@@ -184,4 +184,5 @@ def _stored(topic: str, message: ScheduledMessage, receipt: Mapping[str, Any]) -
         is_replacement=receipt["is_replacement"],
         is_duplicate=receipt["is_duplicate"],
         missed_count=receipt["missed_count"],
+        ref=receipt.get("ref"),
     )

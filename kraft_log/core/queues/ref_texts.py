@@ -4,10 +4,12 @@
 |---|---|
 | `TOPIC:PARTITION:OFFSET:DIGEST` | the record at that offset, if its value has this digest |
 | `TOPIC:due:DUE_MS:SCHEDULE_ID` | the pending schedule with that id and time, or else the record that it has written |
+| `TOPIC:due:DUE_MS:SCHEDULE_ID:DIGEST` | the same, if its value has this digest |
 | `TOPIC:unknown:DIGEST` | a job whose offset the producer has not learned |
 | `TOPIC:outbox:...` | a row of an outbox, which only that outbox can resolve |
 
-The value of a task's record has a random id. So the digest tells it from any later record at the same offset.
+The value of a task's record has a random part. So the digest tells it from any later record at the same offset, and
+from a later job with the same deduplication id and time.
 """
 
 import re
@@ -22,7 +24,7 @@ SCHEDULE_ID: Final = re.compile("[0-9a-f]{32}")
 _FORMS: Final = re.compile(
     r"(?P<topic>[a-zA-Z0-9._-]{1,249}):(?:"
     r"(?P<partition>[0-9]{1,9}):(?P<offset>[0-9]{1,18}):(?P<digest>[0-9a-f]{16})"
-    rf"|due:(?P<due_ms>[0-9]{{1,15}}):(?P<schedule_id>{SCHEDULE_ID.pattern})"
+    rf"|due:(?P<due_ms>[0-9]{{1,15}}):(?P<schedule_id>{SCHEDULE_ID.pattern})(?::(?P<scheduled_digest>[0-9a-f]{{16}}))?"
     r"|unknown:[0-9a-f]{16}"
     r"|(?P<outbox>outbox):.+)"
 )
@@ -39,6 +41,7 @@ class ScheduledJob(NamedTuple):
     topic: str
     due_ms: int
     schedule_id: str
+    digest: str | None
 
 
 class UnplacedJob(NamedTuple):
@@ -55,8 +58,10 @@ def written_ref(topic: str, partition: int, offset: int, value: bytes | None) ->
     return f"{topic}:{position}:{value_digest(value)}"
 
 
-def scheduled_ref(topic: str, due_ms: int, schedule_id: str) -> str:
-    return f"{topic}:due:{due_ms}:{schedule_id}"
+def scheduled_ref(topic: str, due_ms: int, schedule_id: str, digest: str | None = None) -> str:
+    """Return the reference of a schedule's job. It needs the `digest` of its value if later jobs may have its id."""
+    ref = f"{topic}:due:{due_ms}:{schedule_id}"
+    return ref if digest is None else f"{ref}:{digest}"
 
 
 def parse_ref(ref: str) -> WrittenJob | ScheduledJob | UnplacedJob:
@@ -71,5 +76,5 @@ def parse_ref(ref: str) -> WrittenJob | ScheduledJob | UnplacedJob:
     if found["digest"]:
         return WrittenJob(found["topic"], int(found["partition"]), int(found["offset"]), found["digest"])
     if found["schedule_id"]:
-        return ScheduledJob(found["topic"], int(found["due_ms"]), found["schedule_id"])
+        return ScheduledJob(found["topic"], int(found["due_ms"]), found["schedule_id"], found["scheduled_digest"])
     return UnplacedJob(found["topic"])

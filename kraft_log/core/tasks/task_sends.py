@@ -52,7 +52,7 @@ def send_call(client: Client, topic: str, message: Message) -> str:
 def ref_of(schedule: Schedule) -> str:
     """Return the reference of the job that this schedule will write."""
     due_ms = round(schedule.due.timestamp() * 1000)
-    return scheduled_ref(schedule.topic, due_ms, schedule.id)
+    return schedule.ref or scheduled_ref(schedule.topic, due_ms, schedule.id)
 
 
 def retry_for_space(client: Client, store: Callable[[], T]) -> T:

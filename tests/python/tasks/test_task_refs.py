@@ -1,6 +1,7 @@
 """`enqueue` gives a reference, by which a program follows and cancels the job."""
 
 import asyncio
+import datetime as dt
 import threading
 
 import pytest
@@ -80,3 +81,20 @@ def test_a_cancel_ends_a_running_async_task_and_sets_the_flag_of_a_blocking_one(
         worker.join(60)
     assert [queue.state(ref).is_cancelled for ref in refs] == [True, True]
     assert len(events) == 2
+
+
+def test_d6_the_successor_of_a_cancelled_unique_job_has_another_reference_with_equal_arguments(
+    kraft_client, kraft_topic
+):
+    queue = Queue(kraft_topic, client=kraft_client)
+    at = dt.datetime.now(dt.UTC) + dt.timedelta(days=1)
+    unique = queue.task(name="export")(lambda: None).using(deduplication_id="export-7", at=at)
+    queue.declare()
+    first = unique.enqueue()
+    assert queue.cancel(first.ref) == "cancelled"
+
+    second = unique.enqueue()
+
+    assert unique.enqueue().ref == second.ref != first.ref
+    assert queue.cancel(first.ref) == "cancelled"
+    assert queue.state(second.ref).state == "scheduled"

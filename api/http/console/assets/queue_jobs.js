@@ -20,8 +20,8 @@ const JOBS_MAX = 10_000; // the most that one list has
 const RUN_AT_ONCE = 1000;
 const RECORDS_AT_ONCE = 4;
 const RECORD_FRESH_MS = 60_000;
-const KINDS = { running: "good", delayed: "warning", dying: "bad", dead: "bad" };
-const REF = /^[\w.-]+:(\d+:\d+|due:\d+|unknown|outbox):[0-9a-f]{16,32}$/;
+const KINDS = { running: "good", delayed: "warning", dying: "bad", dead: "bad", discarded: "bad" };
+const REF = /^[\w.-]+:(\d+:\d+|due:\d+|unknown|outbox):[0-9a-f]{16,32}(:[0-9a-f]{16})?$/;
 const UNFINISHED = ["scheduled", "waiting", "running", "delayed"];
 
 export const jobName = (topic, partition, offset) => `${topic}-${partition} at ${offset}`;
@@ -69,7 +69,7 @@ export function payloadCell(value) {
     { title: text },
     element("strong", {}, name),
     " ",
-    text.replace(/^\{"task":"[^"]*"(?:,"(?:kwargs|headers)":|\}$)(.*?)(?:,"id":"[^"]*"(?:\}|,"omitted_.*))?$/, "$1"),
+    text.replace(/^\{"task":"[^"]*"(?:,"(?:kwargs|headers)":|\}$)(.*?)(?:,"id":"[^"]*"(?:\}|,"(?:omitted_fields|nonce)".*))?$/, "$1"),
   );
 }
 

@@ -12,6 +12,7 @@ from broker.replication.replica import ACKS_ALL
 from broker.shares import limits
 from broker.shares.admin import job_actions, queue_health
 from kraft_log.core.queues.ref_texts import scheduled_ref, written_ref
+from metadata import features
 from tests.api.http.harness.queues import HttpQueue, retry, run_command, values
 from tests.api.http.harness.real_groups import C, group_cluster
 from tests.waiting import until
@@ -255,3 +256,63 @@ async def test_q5_100_000_waiting_retries_outlast_leader_and_coordinator_on_node
             await queue.acknowledge("accept", jobs)
         last = await found(queue, written_ref(queue.name, 0, 99_999, b"-"))
         assert (last["state"], last["delivery_count"]) == ("delayed", 1)
+
+
+async def enqueue_unique(queue, text, **timing):
+    value = {"type": "STRING", "data": text}
+    body = {"value": value, "deduplication_id": "export-7", **(timing or {"delay_s": 0})}
+    answer = await queue.api("POST", f"{C}/topics/{queue.name}/schedules", json=body)
+    assert answer.status == 200, answer
+    return answer.body
+
+
+async def test_d6_a_cancel_frees_the_deduplication_id_of_its_own_job_only(nodes):
+    queue, _ = await declared(nodes)
+    first = await enqueue_unique(queue, "same")
+    assert await enqueue_unique(queue, "duplicate") == first | {"is_duplicate": True}
+    assert await cancel(queue, first["ref"]) == "cancelled"
+
+    second = await enqueue_unique(queue, "same")
+    assert not second["is_duplicate"]
+    without_digest = first["ref"].rpartition(":")[0]
+    assert [await cancel(queue, ref) for ref in (first["ref"], without_digest)] == ["cancelled"] * 2
+    assert await enqueue_unique(queue, "duplicate") == second | {"is_duplicate": True}
+
+    jobs = await queue.acquire(**WAIT)
+    assert await cancel(queue, second["ref"]) == "requested"
+    assert (await enqueue_unique(queue, "beside the running job"))["is_duplicate"]
+    await queue.acknowledge("accept", jobs)
+    assert await cancel(queue, second["ref"]) == "finished"
+    assert (await enqueue_unique(queue, "after the success"))["is_duplicate"]
+
+
+async def test_d6_a_cancelled_jobs_reference_does_not_name_the_next_job_with_its_id_and_time(nodes):
+    queue, _ = await declared(nodes)
+    at = (dt.datetime.now(dt.UTC) + dt.timedelta(days=1)).isoformat()
+    first = await enqueue_unique(queue, "first", at=at)
+    assert await cancel(queue, first["ref"]) == "cancelled"
+    second = await enqueue_unique(queue, "second", at=at)
+    assert await cancel(queue, first["ref"]) == "cancelled"
+    assert await states(queue, [first["ref"], second["ref"]]) == ["finished", "scheduled"]
+
+    path = f"{C}/topics/{queue.name}/schedules"
+    revision = (await nodes("GET", f"{path}/{second['id']}")).body["revision"]
+    now = {"id": second["id"], "delay_s": 0, "value": {"type": "STRING", "data": "second"}}
+    assert (await nodes("POST", path, params={"if_revision": revision}, json=now)).status == 200
+    await queue.described(lag=1)
+    assert await states(queue, [first["ref"], second["ref"]]) == ["finished", "waiting"]
+    assert await cancel(queue, second["ref"]) == "cancelled"
+    assert not (await enqueue_unique(queue, "third"))["is_duplicate"], "the moved job has held the id"
+
+
+async def test_d6_below_metadata_version_17_a_written_job_keeps_its_id_and_its_former_reference(nodes, monkeypatch):
+    queue, _ = await declared(nodes)
+    with monkeypatch.context() as older:
+        older.setattr(features, "FREED_DEDUPLICATION_IDS", 18)
+        first = await enqueue_unique(queue, "first")
+        assert first["ref"].endswith(first["id"])
+        assert await cancel(queue, first["ref"]) == "cancelled"
+        assert (await enqueue_unique(queue, "second"))["is_duplicate"]
+
+    assert await cancel(queue, first["ref"]) == "cancelled"
+    assert not (await enqueue_unique(queue, "second"))["is_duplicate"]
