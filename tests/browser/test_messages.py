@@ -196,6 +196,23 @@ async def test_the_list_is_saved_in_the_order_of_its_partitions_whatever_the_tim
     assert [record["value"]["data"] for record in copied] == ["0", "2", "4"]
 
 
+async def test_a_saved_list_whose_keys_are_numbers_of_eight_bytes_is_imported_without_an_option(tab, cluster):
+    create(cluster, "numbered")
+    keys = [number.to_bytes(8) for number in (5, 1 << 24, 20_000_200, 1_799_489_654_565)]
+    write(cluster, "numbered", *({"key": octets(key), "value": text("v")} for key in keys))
+    await tab.goto(address(cluster, "numbered"))
+    await expect(rows(tab)).to_have_count(len(keys))
+    await tab.get_by_role("button", name="Export").click()
+    async with tab.expect_download() as saving:
+        await tab.get_by_role("button", name="Save").click()
+    create(cluster, "numbered-copy")
+    assert "Wrote 4 records" in produce_from(cluster, "numbered-copy", await (await saving.value).path())
+    with cluster[1].client() as client:
+        path = f"{TOPICS}/numbered-copy/partitions/0/records?offset=0&format=binary"
+        copied = client.request("GET", path).json()["records"]
+    assert [base64.b64decode(record["key"]["data"]) for record in copied] == keys
+
+
 async def test_committed_offsets_can_be_read(tab, cluster, orders):
     with cluster[1].client() as client:
         body = {"offsets": [{"topic_name": "orders", "partition_id": 1, "offset": 42}]}

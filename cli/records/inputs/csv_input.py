@@ -33,6 +33,7 @@ from cli.records.inputs.csv_layout import (
 from cli.records.inputs.csv_records import CellOptions, CsvRecords, Origin
 from cli.records.inputs.later_headers import HeaderWatch, Likeness
 from cli.records.inputs.line_runs import InputRun, Line
+from cli.records.inputs.needed_options import CORRECTED, NeededOptions
 from cli.records.inputs.text_input import RECORD_CHARACTERS_MAX, Records, TextInput
 from cli.terminal.failure import Failure
 from kraft_log.core.access.saved_text import BYTE_ORDER_MARK
@@ -123,7 +124,7 @@ class _Lines:
             limit = f"{RECORD_CHARACTERS_MAX >> 20} MiB"
             raise Failure(
                 f"line {self._row_number}: the row is longer than {limit}: is a quote in it never closed? {_NO_QUOTES}"
-            )
+            ) from NeededOptions(CORRECTED, "--no-quotes")
         return line
 
 
@@ -224,7 +225,7 @@ class CsvReader:
                 cause = "is never closed" if "end of data" in str(error) else "has more text after its closing quote"
                 raise Failure(
                     f'line {number}: a cell in quotes {cause}; a quote inside such a cell is "". {_NO_QUOTES}'
-                ) from None
+                ) from NeededOptions(CORRECTED, "--no-quotes")
             if not extent(cells) and not self._has_empty_text(cells, skips_blanks=skips_blanks):
                 continue
             if checks_quotes and self._names and (len(lines.row_lines) > 1 or self._separator == "\t"):
@@ -301,7 +302,8 @@ class CsvReader:
         widths = {text.count(separator) + 1 for text in texts if text.strip(BLANKS)}
         if separator not in ",;" and any(separator in cell for cell in row.cells):
             if min(widths) >= len(self._names):
-                raise Failure(f"{location}, but they look like rows of their own. {choice}")
+                needed = NeededOptions("--no-quotes", "--quotes")
+                raise Failure(f"{location}, but they look like rows of their own. {choice}") from needed
             self._notice_once("joined", f"{location}, and a cell has the separator in it. {choice}")
         elif widths == {len(self._names)}:
             self._notice_once("joined", f"{location}, although each has the header's number of cells. {choice}")
@@ -333,7 +335,8 @@ class CsvReader:
             return False
         choice = f"--header-at {number} reads it as the header of the rows below, and --one-header as a row"
         if likeness is Likeness.STRONG:
-            raise Failure(f"line {number} looks like the header of another file, with other columns. {choice}")
+            problem = f"line {number} looks like the header of another file, with other columns. {choice}"
+            raise Failure(problem) from NeededOptions(f"--header-at {number}", "--one-header")
         if likeness is Likeness.FAINT:
             if len(row.cells) >= len(self._names) >= extent(row.cells):  # otherwise its width is refused
                 self._notice_faint_header(f"line {number} becomes a record, but may be another header. {choice}")
@@ -384,15 +387,18 @@ class CsvReader:
         if columns <= cells <= self._width_max and (cells == columns or extent(row.cells) <= columns):
             return
         cause = "some are missing" if cells < columns else f"a cell with {self._separator!r} in it needs quotes"
+        needed = None
         if self._has_quotes and cells < columns and '"' in self._lines.row_lines[0]:
             cause += f". {_NO_QUOTES}"
+            needed = NeededOptions(CORRECTED, "--no-quotes")
         elif cells > columns > 1 and row.cells[-1] == self._names[-1]:
             cause = "it ends like the header, so a line break may be missing between two files that were joined"
         elif not any(map(_NUMBER.match, row.cells)):
             cause += f". If it is the header of another file, add --header-at {row.number}"
+            needed = NeededOptions(CORRECTED, f"--header-at {row.number}")
         is_named = tuple(self._names) == self._options.columns
         wanted = f"a cell for each of the {columns} names in --columns" if is_named else f"the header's {columns} cells"
-        raise Failure(f"line {row.number} does not have {wanted}, but {cells}: {cause}")
+        raise Failure(f"line {row.number} does not have {wanted}, but {cells}: {cause}") from needed
 
     def _record(self, row: Row, *, skips_blanks: bool) -> Line:
         cells = dict(zip(self._names, row.cells, strict=False))

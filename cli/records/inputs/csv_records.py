@@ -22,6 +22,7 @@ from cli.records.inputs.cell_types import (
     typed_cell,
 )
 from cli.records.inputs.line_runs import Line, numbers_text
+from cli.records.inputs.needed_options import NeededOptions
 from cli.records.inputs.record_times import TimeField
 from cli.terminal.failure import Failure
 
@@ -184,7 +185,8 @@ class CsvRecords:
             )
         except ValueError as error:
             earlier = self._doubtful.warning(number) if isinstance(error, AmbiguousNumberError) else ""
-            raise Failure(f"line {number}, column {name}: {error}{earlier}") from None
+            needed = NeededOptions("--decimal .") if earlier else None  # a comma would change the written records
+            raise Failure(f"line {number}, column {name}: {error}{earlier}") from needed
         if options.decimal is None and "." in cell and may_be_thousands(cell, kinds):
             self._doubtful.add(number, cell)
         return typed

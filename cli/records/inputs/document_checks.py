@@ -2,26 +2,27 @@
 
 from __future__ import annotations
 
-import os
 import re
-import stat
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from cli.records.inputs.key_partitions import SplitKeysFailure
-from cli.records.inputs.line_source import READ_BYTES
-from cli.terminal.failure import Failure
 from schemas.framing import KEY_HEADER
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable
 
     from cli.records.inputs.import_labels import ImportLabels
     from cli.records.inputs.key_partitions import KeyPartitions
-    from cli.records.inputs.line_runs import InputRun, Line
+    from cli.records.inputs.line_runs import Line
 
 _COUNT: Final = re.compile(rb'"partitions_count": ?(\d+)[,}]')
 _OTHER_SIGNS: Final = (b'"key_schema_id"', b'{"event":"start"', b"\nid: ")
 """Lines with one of these may be refused although they name no other number of partitions."""
+_ID_SIGNS: Final = (
+    re.compile(rb'"base64": ?"A[A-P](?!AAAA[A-D])'),
+    re.compile(rb'\\u0000(?<="\\u0000)(?!(\\u0000){4})'),
+)
+"""How bytes begin that may have a schema id, in base64 and as text: with a zero byte, but not with five."""
+_OVERLAP_BYTES: Final = 64
 
 
 class KeyEncoder(Protocol):
@@ -62,35 +63,27 @@ class DocumentChecks:
         # An id that was in a header moves into the key's own bytes.
         return not self._key_encoder.restores(former_id) or any(name == KEY_HEADER for name, _ in line.headers)
 
-    def check_file(self, descriptor: int, runs: Iterator[InputRun]) -> None:
-        """Raise SplitKeysFailure if any line of a regular file will. A pipe can only be checked line by line.
+    def may_refuse(self, pieces: Iterable[bytes]) -> bool:
+        """Search a file for what these checks could refuse. That is far faster than to parse it, which most files skip.
 
-        `runs` parses the input from the descriptor's position, which is the same again afterwards.
+        An id with a label is left out, because most exports of records with a schema have nothing else.
         """
-        if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-            return
-        start = os.lseek(descriptor, 0, os.SEEK_CUR)
-        if not self._may_split_keys(descriptor, start):
-            return
-        try:
-            for _ in runs:
-                pass
-        except SplitKeysFailure:
-            raise
-        except Failure:
-            pass  # the import writes the lines before an invalid one, and then reports it
-        os.lseek(descriptor, start, os.SEEK_SET)
+        changes_keys = self._key_encoder is not None or (self._labels is not None and self._labels.translates)
+        if self._partitions is not None and changes_keys:
+            return True
+        overlap = b""
+        for piece in pieces:
+            if self._may_split_keys(overlap + piece) or self._may_lack_labels(overlap + piece):
+                return True
+            overlap = piece[-_OVERLAP_BYTES:]
+        return False
 
-    def _may_split_keys(self, descriptor: int, position: int) -> bool:
-        """Search the file for what could refuse a key. That is far faster than to parse it, which most files skip."""
+    def _may_split_keys(self, piece: bytes) -> bool:
         if self._partitions is None:
             return False
-        if self._key_encoder is not None or (self._labels is not None and self._labels.translates):
-            return True
-        overlap_bytes = 64
-        while piece := os.pread(descriptor, READ_BYTES + overlap_bytes, position):
-            counts = set(_COUNT.findall(piece))
-            if any(sign in piece for sign in _OTHER_SIGNS) or (counts and counts != {b"%d" % self._partitions.count}):
-                return True
-            position += READ_BYTES
-        return False
+        counts = set(_COUNT.findall(piece))
+        has_other_count = bool(counts) and counts != {b"%d" % self._partitions.count}
+        return has_other_count or any(sign in piece for sign in _OTHER_SIGNS)
+
+    def _may_lack_labels(self, piece: bytes) -> bool:
+        return self._labels is not None and b'_schema":' not in piece and any(sign.search(piece) for sign in _ID_SIGNS)

@@ -10,6 +10,7 @@ from functools import cached_property
 from typing import Protocol
 
 from cli.client.http_client import HttpClient
+from cli.records.inputs.needed_options import NeededOptions
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import count
 
@@ -69,9 +70,11 @@ class KeyPartitions:
             problem = "the import encodes that key anew"
         else:
             return
-        keep = "--keep-partitions to keep the numbers" if self.count >= (source_count or 0) else "-p to name one"
+        can_keep = self.count >= (source_count or 0)
+        keep = "--keep-partitions to keep the numbers" if can_keep else "-p to name one"
+        choices = ("--by-key", "--keep-partitions") if can_keep else ("--by-key",)
         raise SplitKeysFailure(
             f"{self._noun} {number} has a key, but {problem}, so the key's later records may go to another "
             f"partition. Add --by-key to choose partitions as Kraft's and Java's producers do, or {keep}",
             ExitCode.CONFLICT,
-        )
+        ) from NeededOptions(*choices)

@@ -133,8 +133,12 @@ class Splitter:
 class Input:
     """Reads delimited texts from a file descriptor."""
 
-    def __init__(self, descriptor: int, delimiter: bytes, encoding: str | None, *, is_text: bool) -> None:
+    def __init__(
+        self, descriptor: int | None, ahead: Iterable[bytes], delimiter: bytes, encoding: str | None, *, is_text: bool
+    ) -> None:
         """With `is_text`, a byte-order mark names the encoding. Otherwise the texts are records, which stay bytes."""
+        self._ahead = iter(ahead)
+        self._next_piece = next(self._ahead, b"")
         self.is_over = False
         self._is_text = is_text
         self._descriptor = descriptor
@@ -144,7 +148,7 @@ class Input:
 
     def read(self) -> list[bytes]:
         """Wait for input, and return the texts that it completes. Raise Failure for a file that is not text."""
-        piece = read_head(self._descriptor, READ_BYTES) if self._checks_head else os.read(self._descriptor, READ_BYTES)
+        piece = self._read_piece()
         if self._checks_head and self._converter is None and (marked := encoding_of(piece)) != "utf-8":
             if not self._is_text:  # splitting it at single bytes would give garbage
                 raise Failure(f"the input is text in {marked.upper()}: --encoding {marked} converts it to UTF-8")
@@ -154,9 +158,18 @@ class Input:
         texts = self._splitter.feed(piece if self._converter is None else self._converter.convert(piece))
         return texts + self._splitter.finish() if self.is_over and self.fault is None else texts
 
+    def _read_piece(self) -> bytes:
+        if self._next_piece or self._descriptor is None:
+            piece = self._next_piece
+            self._next_piece = next(self._ahead, b"")
+            return piece
+        return read_head(self._descriptor, READ_BYTES) if self._checks_head else os.read(self._descriptor, READ_BYTES)
+
     @property
     def has_more(self) -> bool:
         """Whether more input arrives within LINGER_S."""
+        if self._next_piece or self._descriptor is None:
+            return bool(self._next_piece)
         return not self.is_over and bool(select.select([self._descriptor], [], [], LINGER_S)[0])
 
     @property
@@ -170,9 +183,10 @@ class Input:
 
 
 def runs(
-    descriptor: int,
+    descriptor: int | None,
     parser: Parser,
     *,
+    ahead: Iterable[bytes] = (),
     delimiter: bytes = NEWLINE,
     encoding: str | None = None,
     notice: Callable[[str], None] = lambda _: None,
@@ -180,10 +194,10 @@ def runs(
 ) -> Iterator[InputRun]:
     """Yield the records of the input in order, grouped into runs.
 
-    If `encoding` is given, the input is converted from it to UTF-8. `notice` is called with a hint if the input seems
-    to need another option.
+    The input is the pieces `ahead`, and then what the descriptor has. If `encoding` is given, the input is converted
+    from it to UTF-8. `notice` is called with a hint if the input seems to need another option.
     """
-    source = Input(descriptor, delimiter, encoding, is_text=not isinstance(parser, LineFormat))
+    source = Input(descriptor, ahead, delimiter, encoding, is_text=not isinstance(parser, LineFormat))
     splitter = RunSplitter(scale or RunScale())
     count = 0
     while not source.is_over:

@@ -16,7 +16,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from cli.records.inputs.line_runs import Line
 from cli.records.inputs.record_times import parse_moment, timestamp_of
-from cli.records.inputs.text_encoding import not_text
+from cli.records.inputs.text_encoding import not_text, other_encodings
 from cli.terminal.failure import Failure
 
 if TYPE_CHECKING:
@@ -89,7 +89,7 @@ class DocumentFormat:
             errors = "surrogateescape" if _KCAT_LINE.match(text) else "strict"  # kcat prints any bytes as they are
             return self._parse(number, text.decode("utf-8-sig", errors).strip(), errors)
         except UnicodeDecodeError:
-            raise Failure(f"line {number} {not_text('utf-8')}") from None
+            raise Failure(f"line {number} {not_text('utf-8')}") from other_encodings("utf-8")
         except json.JSONDecodeError as error:
             if text.lstrip().startswith(b"["):
                 raise Failure(

@@ -7,6 +7,7 @@ import codecs
 
 import click
 
+from cli.records.inputs.needed_options import CORRECTED, NeededOptions
 from kraft_log.core.access.saved_text import encoding_of
 
 
@@ -19,6 +20,11 @@ def check_encoding(_: click.Context, __: click.Parameter, name: str | None) -> s
     except (LookupError, UnicodeError):
         raise click.BadParameter(f"{name} is not a known encoding, such as utf-8, utf-16 or cp1252.") from None
     return name
+
+
+def other_encodings(encoding: str) -> NeededOptions:
+    """Return the choices after a line has turned out not to be text in this encoding."""
+    return NeededOptions(CORRECTED, "--encoding cp1252") if encoding == "utf-8" else NeededOptions(CORRECTED)
 
 
 def not_text(encoding: str) -> str:

@@ -7,8 +7,12 @@ time in January 1970. So a number is refused unless its meaning is clear or the 
 
 import datetime as dt
 import re
+from collections.abc import Iterator
+from contextlib import suppress
 from fractions import Fraction
 from typing import Final
+
+from cli.records.inputs.needed_options import CORRECTED, NeededOptions
 
 _DAY_NS: Final = 86_400 * 10**9
 _UNITS_NS: Final = {"seconds": 10**9, "millis": 10**6, "micros": 10**3, "nanos": 1, "spreadsheet": _DAY_NS}
@@ -49,7 +53,7 @@ def time_count(number: str, time_type: str, meaning: str | None) -> int:
             raise ValueError(
                 f"the number {number} can mean several times: say what it is with --time-numbers seconds, millis, "
                 "micros, nanos, yyyymmdd or spreadsheet, or write it in ISO 8601"
-            )
+            ) from NeededOptions(*_fitting_options(number, time_type), CORRECTED)
     if meaning == "yyyymmdd":
         time_ns = Fraction(_digits_ns(number))
     elif meaning == "spreadsheet":
@@ -62,6 +66,14 @@ def time_count(number: str, time_type: str, meaning: str | None) -> int:
     if not (dt.date.min - _EPOCH).days <= time_ns // _DAY_NS <= (dt.date.max - _EPOCH).days:
         raise ValueError(f"with --time-numbers {meaning}, {number} is not in the years 1 to 9999")
     return time_ns // unit_ns
+
+
+def _fitting_options(number: str, time_type: str) -> Iterator[str]:
+    """Yield `--time-numbers` with each value with which the number fits the type."""
+    for meaning in (*_UNITS_NS, "yyyymmdd"):
+        with suppress(ValueError):
+            time_count(number, time_type, meaning)
+            yield f"--time-numbers {meaning}"
 
 
 def _digits_ns(number: str) -> int:

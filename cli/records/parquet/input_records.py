@@ -25,7 +25,7 @@ from cli.records.parquet.columns import column_of
 from cli.records.parquet.exported_fields import ExportedFields
 from cli.records.parquet.json_rows import UnfitValueError, json_values, text_of
 from cli.records.parquet.key_check import check_keys
-from cli.records.parquet.raw_check import unchecked_id_text
+from cli.records.parquet.raw_check import refuse_id
 from cli.records.parquet.reading.export_order import in_order
 from cli.records.parquet.reading.unusual_values import traits_of
 from cli.records.schema_types import schema_type_of
@@ -169,6 +169,17 @@ class ParquetInput:
         for file in self._files:
             self._check_columns(file)
         self._groups = in_order(self._files)
+        self._notice_lost_index()
+
+    def _notice_lost_index(self) -> None:
+        for file in self._files:
+            if file.loses_index():
+                place = printable(f" in {file.name}") if file.name else ""
+                self._notice(
+                    f"The index of integers{place} has no name, so it is left out. To import it, call reset_index() "
+                    "before to_parquet()."
+                )
+                return
 
     def _check_columns(self, file: InputFile) -> None:
         options = self._options
@@ -353,7 +364,7 @@ class ParquetInput:
         encoder = self._options.encoders.get(part)
         for schema_id in schema_ids.drop_null().unique().to_pylist():
             if encoder is None or schema_id != encoder.schema_id:
-                raise UnfitValueError(unchecked_id_text(part, schema_id))
+                refuse_id(part, schema_id)
 
     def _notice_once(self, text: str) -> None:
         if text not in self._noticed:

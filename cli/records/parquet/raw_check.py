@@ -1,19 +1,21 @@
 """Keeps bytes that an export has not decoded from getting a meaning in the cluster that imports them (C5)."""
 
 from http import HTTPStatus
+from typing import NoReturn
 
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.records.inputs.needed_options import NeededOptions
 from cli.records.outputs.record_format import Headers
 from cli.records.parquet.decoding import Decoders
 from cli.records.parquet.json_rows import UnfitValueError
 from schemas.framing import Frame, frame_of
 
 
-def unchecked_id_text(part: str, schema_id: int) -> str:
-    return (
+def refuse_id(part: str, schema_id: int) -> NoReturn:
+    raise UnfitValueError(
         f"the export has not decoded the {part}, whose schema id {schema_id} may mean another schema here. "
         "--schema-ids keep writes its bytes unchanged"
-    )
+    ) from NeededOptions("--schema-ids keep")
 
 
 class RawCheck:
@@ -27,7 +29,7 @@ class RawCheck:
         if frame is None or not isinstance(frame.schema, int):  # a GUID means the same schema everywhere
             return
         if self._may_decode(part, frame):
-            raise UnfitValueError(unchecked_id_text(part, frame.schema))
+            refuse_id(part, frame.schema)
 
     def _may_decode(self, part: str, frame: Frame) -> bool:
         """Whether the payload decodes here, or this user lacks the permission to find that out."""

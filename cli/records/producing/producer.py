@@ -29,6 +29,7 @@ from cli.client.command_session import CommandSession, failure_of, run_or_fail
 from cli.client.concurrent_requests import AT_ONCE_FIRST, AT_ONCE_MAX, ConcurrentRequests
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.inputs.line_runs import RUN_RECORDS, InputRun, RunScale
+from cli.records.inputs.needed_options import CORRECTED, NeededOptions
 from cli.records.producing.resumption import ResumePoint
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.links.sizes import RUN_TARGET_S, batch_slices
@@ -289,6 +290,11 @@ class Producer:
         self._partitions_count = topic["partitions_count"]
         self._count_due_s = time.monotonic() + COUNT_AGE_S
 
+    def check_partitions(self, run: InputRun) -> None:
+        """Raise the Failure that `write` would raise for a record whose partition the topic lacks."""
+        if self._options.partition is None and not self._options.by_key:
+            self._named_partitions(run.others or ())
+
     def _named_partitions(self, lines: Sequence[Line]) -> dict[int, int]:
         """Return the partition of each record that names its own, by the record's index."""
         return {
@@ -308,7 +314,7 @@ class Producer:
             f"{options.noun} {line.number} is of partition {partition}, but topic {options.topic} has only 0 to {last}:"
             " --by-key chooses others",
             ExitCode.NOT_FOUND,
-        )
+        ) from NeededOptions("--by-key", CORRECTED)
 
     def _look_up_leaders(self) -> None:
         """Find out again which partitions take records, because a batch can't change its partition once it is sent."""

@@ -2,6 +2,7 @@
 
 import datetime as dt
 import re
+import shlex
 import subprocess
 import uuid
 from contextlib import suppress
@@ -216,6 +217,17 @@ def test_raw_value_does_not_keep_an_id_that_only_the_export_has_known(site):
     """C5"""
     columns = {"_tombstone": [False], "_raw_value": [b"\0\0\x7f\0\0x"], "_value_schema_id": [0x7F0000], "id": [7]}
     assert "may mean another schema here" in site.load(site.topic(), columns, code=1).err
+
+
+@pytest.mark.ci
+def test_p7_printed_command_resumes_at_a_raw_value_with_the_option_that_it_needs(site):
+    topic = site.topic()
+    raws = [b"a", b"b", b"\0\0\x7f\0\0x"]
+    columns = {"_tombstone": [False] * 3, "_raw_value": raws, "_value_schema_id": [None, None, 0x7F0000]}
+    said = site.load(topic, columns, "--resume-at", "2", code=1).err
+    _, _, _, *words = shlex.split(said.partition("If you choose --schema-ids keep:")[2].partition(" < ")[0])
+    site.kraft(*words, stdin=file_of(columns))
+    assert [record.value for record in site.client.read(topic)] == raws[1:]
 
 
 def test_row_whose_raw_value_was_dropped_does_not_become_a_record_of_defaults(site):

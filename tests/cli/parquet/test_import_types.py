@@ -285,7 +285,7 @@ def test_x4_late_value_that_its_field_cannot_hold_is_refused_before_the_first_wr
 
 
 @pytest.mark.parametrize("ids", [list(range(1001, 1031)), [7, 3, 9], list(range(30, 0, -3))])
-def test_index_of_pandas_is_a_column_only_if_it_has_a_name(site, pd, ids):
+def test_integer_index_of_pandas_is_a_column_only_if_it_has_a_name(site, pd, ids):
     index = pd.RangeIndex(ids[0], ids[-1] + ids[1] - ids[0], ids[1] - ids[0]) if len(ids) > 3 else pd.Index(ids)
     frame = pd.DataFrame({"item": [f"i{number}" for number in ids]}, index)
     named = frame.rename_axis("id")
@@ -294,8 +294,60 @@ def test_index_of_pandas_is_a_column_only_if_it_has_a_name(site, pd, ids):
         site.load(topic := site.topic(), own.to_parquet(), "--key-field", "id")
         assert [{name: row[name] for name in row if name != "n"} for row in stored(site, topic)] == expected
         assert [one["key"] for one in site.records(topic)] == list(map(str, ids))
-    site.load(topic := site.topic(), frame.to_parquet())
+    assert "reset_index()" in site.load(topic := site.topic(), frame.to_parquet()).err
     assert stored(site, topic) == [{"item": row["item"]} for row in expected]
+
+
+@pytest.mark.ci
+def test_x4_unnamed_index_of_anything_but_integers_is_imported_as_reset_index_would_name_it(site, pd):
+    days = pd.date_range("2025-01-30", periods=2)
+    cases = [
+        (days, {"index": "2025-01-30T00:00:00"}),
+        (days.tz_localize("UTC"), {"index": "2025-01-30T00:00:00Z"}),
+        (days.to_period("D"), {"index": "2025-01-30"}),
+        (pd.to_timedelta([1, 2], "s"), {"index": "1s"}),
+        (pd.Index(["ann", "bob"]), {"index": "ann"}),
+        (pd.Index([0.5, 1.0]), {"index": Decimal("0.5")}),
+        (pd.Index([False, True]), {"index": False}),
+        (pd.CategoricalIndex(["a", "b"]), {"index": "a"}),
+        (pd.CategoricalIndex([0, 1]), {"index": 0}),
+        (pd.IntervalIndex.from_breaks([0, 5, 9]), {"index": {"left": 0, "right": 5, "closed": "right"}}),
+        (pd.MultiIndex.from_arrays([["a", "b"], days.date]), {"level_0": "a", "level_1": "2025-01-30"}),
+        (pd.MultiIndex.from_arrays([[7, 8], ["a", "b"]], names=["id", None]), {"id": 7, "level_1": "a"}),
+    ]
+    topic = site.topic()
+    Path("frames").mkdir()
+    for number, (index, _) in enumerate(cases):
+        pd.DataFrame({"n": [3, 4]}, index).to_parquet(f"frames/{number}.parquet")
+    pd.DataFrame({"index": [3, 4]}, ["a", "b"]).to_parquet("frames/last.parquet")
+    assert "index" not in site.load(topic, b"", "frames").err
+    assert stored(site, topic)[::2] == [*(row | {"n": 3} for _, row in cases), {"level_0": "a", "index": 3}]
+
+    timed = pd.DataFrame({"n": [3, 4]}, days.tz_localize("UTC")).to_parquet()
+    site.load(topic := site.topic(), timed, "--time-field", "index", "--key-field", "index")
+    first = site.records(topic)[0]
+    assert (first["timestamp"], first["key"]) == (1738195200000, "2025-01-30T00:00:00Z")
+
+
+@pytest.mark.ci
+def test_x4_unnamed_index_of_integers_is_left_out_silently_only_if_it_numbers_the_rows(site, pd):
+    cases = [
+        (pd.RangeIndex(3), False),
+        (pd.Index([0, 1, 2]), False),
+        (pd.RangeIndex(1, 4), True),
+        (pd.RangeIndex(0, 6, 2), True),
+        (pd.Index([0, 2, 1], "uint8"), True),
+        (pd.Index([0, 1, None], "Int64"), True),
+        (pd.MultiIndex.from_arrays([[0, 1, 2], [5, 5, 5]]), True),
+    ]
+    topic = site.topic()
+    for index, is_named in cases:
+        said = site.load(topic, pd.DataFrame({"n": [1, 1, 1]}, index).to_parquet()).err
+        assert ("reset_index()" in said) == is_named, index
+    frame = pd.DataFrame({"n": [1, 1, 1], "shop": ["a", "b", "c"]}, [0, 8, 3])
+    frame.to_parquet("shops", partition_cols=["shop"])
+    assert site.load(site.topic(), b"", "shops").err.count("reset_index()") == 1
+    assert stored(site, topic) == [{"n": 1}] * 3 * len(cases)
 
 
 def test_index_of_pandas_that_would_be_lost_is_refused(site, pd):
@@ -306,6 +358,14 @@ def test_index_of_pandas_that_would_be_lost_is_refused(site, pd):
     assert (
         "the name item is" in site.load(topic, frame.set_index(pd.Index([2, 9], name="item")).to_parquet(), code=1).err
     )
+    frame.assign(id=[1, 2]).to_parquet("both", partition_cols=["shop"])
+    assert "the name id is" in site.load(topic, b"", "both", code=1).err
+    labelled = pd.DataFrame({"index": [1], "level_0": [2]}, ["a"])
+    assert "a column is called level_0" in site.load(topic, labelled.to_parquet(), code=1).err
+    weekly = pd.DataFrame({"n": [1]}, pd.period_range("2025-01-06", periods=1, freq="W"))
+    assert "__index_level_0__" in site.load(topic, weekly.to_parquet(), code=1).err
+    site.register(f"{topic}-value", record(("n", "long")))
+    assert "index" in site.load(topic, pd.DataFrame({"n": [1]}, ["a"]).to_parquet(), "--schema", code=1).err
     assert site.records(topic) == []
 
 

@@ -15,6 +15,7 @@ import { addressOf } from "./request.js";
 const END_OF_TIME_MS = Date.UTC(9999, 0);
 
 const asWritten = (one, other) => one.partition_id - other.partition_id || one.offset - other.offset;
+const placeOf = (record) => `${record.partition_id}:${record.offset}`;
 
 /** Asks whether to save the records of the list, and says how to get all pages of its `view`, which is that of `openPages`. */
 export async function openExport(view, partitions, records, signal) {
@@ -28,9 +29,15 @@ export async function openExport(view, partitions, records, signal) {
     const stored = await readStored(topic, records.toSorted(asWritten), { signal, skipsDeleted: true });
     if (stored.length < records.length)
       announce(`The file lacks ${counted(records.length - stored.length, "record")}, deleted meanwhile.`, "warning");
+    const withNumbers = new Set(records.filter((record) => hasNumberAsKey(topic, record)).map(placeOf));
+    const lines = stored.map((record) => ({
+      ...lineOf(topic, record),
+      ...(withNumbers.has(placeOf(record)) && { key_schema: null }),
+      partitions_count: partitions.length,
+    }));
     download(
       `${topic}.jsonl`,
-      stored.map((record) => `${JSON.stringify({ ...lineOf(topic, record), partitions_count: partitions.length })}\n`),
+      lines.map((line) => `${JSON.stringify(line)}\n`),
     );
   }
 
@@ -56,6 +63,17 @@ export async function openExport(view, partitions, records, signal) {
   await openForm({ title: "Export", fields, action: "Save", submit, isWide: true });
   unsubscribe();
   closing.abort();
+}
+
+/**
+ * Whether the key only begins like a schema id, by the node's verdict (C6). An import checks neither part of a line that
+ * has a label, so the value must not have an id either.
+ */
+function hasNumberAsKey(topic, { key, value }) {
+  if (formatOf(topic) !== "schema" || !key || key.schema_id !== undefined || value?.schema_id !== undefined)
+    return false;
+  const octets = key.type === "BINARY" ? fromBase64(key.data) : new TextEncoder().encode(key.data);
+  return octets.length === 8 && octets[0] === 0;
 }
 
 function lineOf(topic, { partition_id, offset, timestamp, key, value, headers }) {

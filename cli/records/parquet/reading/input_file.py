@@ -47,9 +47,10 @@ class InputFile:
             """The names of the columns. A file without rows has none."""
             if self.rows_count:
                 converters_of(parquet)
-                self._index = FrameIndex(parquet.schema_arrow, self.rows_count)
-                own = [name for name in parquet.schema_arrow.names if name not in self._index.left_out]
-                own = list(dict.fromkeys([*self._index.ranges, *own]))
+                self._index = FrameIndex(parquet.schema_arrow, self.rows_count, path_columns)
+                levels = {*self._index.left_out, *self._index.renamed}
+                own = [name for name in parquet.schema_arrow.names if name not in levels]
+                own = list(dict.fromkeys([*self._index.ranges, *self._index.renamed.values(), *own]))
                 self._path_columns = {name: cell for name, cell in path_columns.items() if name not in own}
                 self.names = [*own, *self._path_columns]
 
@@ -59,7 +60,8 @@ class InputFile:
         with self._reading() as file:
             parquet = _open(file, "us")
             converters = converters_of(parquet)
-            stored = None if names is None else [name for name in names if name in converters]
+            renamed = self._index.renamed
+            stored = None if names is None else [name for name in converters if renamed.get(name, name) in names]
             has_int96 = any(parquet.schema.column(at).physical_type == "INT96" for at in range(len(parquet.schema)))
             for batch, *twins in _read([parquet, _open(file, "ns")] if has_int96 else [parquet], stored):
                 twin = twins[0] if twins else batch
@@ -73,6 +75,20 @@ class InputFile:
                 yield pa.StructArray.from_arrays([columns[name] for name in wanted], wanted)
             if start != self.rows_count:
                 raise ValueError(f"it has {start:,} rows, but says that it has {self.rows_count:,}")
+
+    def loses_index(self) -> bool:
+        """Return whether `batches` leaves out an index of pandas that is not just 0, 1, 2 and so on."""
+        levels = [level for level, name in self._index.left_out.items() if name is None]
+        if not levels:
+            return self._index.loses_range
+        start = 0
+        with self._reading() as file:
+            for (batch,) in _read([_open(file, "us")], levels):
+                numbers = list(range(start, start + len(batch)))
+                if any(level.to_pylist() != numbers for level in batch.columns):
+                    return True
+                start += len(batch)
+        return False
 
     def failure(self, problem: str) -> Failure:
         """Return a failure whose message names the file."""
