@@ -1,4 +1,4 @@
-"""What pandas means by a file's metadata: the index of its frame, and the numbers of its periods."""
+"""What pandas means by a file's metadata: the index of its frame, and the numbers of its periods (X4)."""
 
 import json
 from collections.abc import Callable, Collection, Sequence
