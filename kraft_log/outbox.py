@@ -57,13 +57,18 @@ _STATES: Final = {
     "refused": JobStatus("waiting", 0, note="the cluster has refused its row, which waits for Outbox.retry"),
     "in_doubt": JobStatus("unknown", note="its row in the outbox is in doubt"),
     "removed": JobStatus("finished", is_cancelled=True),
+    "dropped": JobStatus("discarded", note="the cluster has refused its row, which was then dropped"),
     "eager": JobStatus("finished"),
-    "missing": JobStatus("unknown", note="its transaction has not committed, or it left the outbox over a week ago"),
+    "missing": JobStatus(
+        "unknown",
+        note="its transaction has not committed, its row was dropped in doubt, or it left the outbox over a week ago",
+    ),
 }
 """The state of a job that the relay has not sent, by its `Found.status`."""
 _CANCEL_OUTCOMES: Final[dict[str, CancelOutcome]] = {
     "in_doubt": "unknown",
     "removed": "cancelled",
+    "dropped": "discarded",
     "eager": "finished",
     "missing": "unknown",
 }

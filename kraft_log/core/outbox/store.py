@@ -75,7 +75,8 @@ _KEEP_JOB: Final = """
 _FIND: Final = """
     SELECT CASE WHEN status = 'delayed' AND due_ms <= {now} THEN 'waiting' ELSE status END, error, NULL, NULL
     FROM kraft_outbox WHERE id = :id
-    UNION ALL SELECT CASE WHEN ref IS NULL THEN 'removed' ELSE 'sent' END, NULL, queue, ref
+    UNION ALL SELECT CASE WHEN queue = '' THEN 'dropped' WHEN ref IS NULL THEN 'removed' ELSE 'sent' END,
+        NULL, queue, ref
     FROM kraft_outbox_jobs WHERE id = :id"""
 
 
@@ -109,7 +110,7 @@ class Choice(NamedTuple):
 
 
 class Found(NamedTuple):
-    """What has become of a row. The status is that of its table, `sent`, `removed`, `eager` or `missing`."""
+    """What has become of a row. The status is that of its table, `sent`, `removed`, `dropped`, `eager` or `missing`."""
 
     status: str
     error: str | None = None
@@ -284,7 +285,9 @@ class Store:
 
     def drop(self, chosen: Failure | Sequence[str]) -> int:
         """Remove the failed rows with this status or these ids, and count them."""
-        return self._change(lambda execute, _: sum(_remove(execute, *some) for some in _conditions(chosen)))
+        return self._change(
+            lambda execute, _: sum(_remove(execute, *some, is_drop=True) for some in _conditions(chosen))
+        )
 
     def counts(self) -> Sequence[tuple[str, int, int]]:
         """Return each status with its number of rows and the ms since its oldest row was due."""
@@ -341,11 +344,11 @@ def _conditions(chosen: Failure | Sequence[str]) -> list[tuple[str, Mapping[str,
     return [(f"id = :id AND status IN {_FAILED}", {"id": row_id}) for row_id in chosen]
 
 
-def _remove(execute: Execute, condition: str, parameters: Mapping[str, object]) -> int:
-    """Delete rows, and remember the jobs among them as cancelled, unless they may have been written."""
+def _remove(execute: Execute, condition: str, parameters: Mapping[str, object], *, is_drop: bool = False) -> int:
+    """Delete rows, and remember the jobs among them as cancelled or dropped, unless they may have been written."""
     rows = execute(f"DELETE FROM kraft_outbox WHERE {condition} RETURNING id, status, key_hash, details", parameters)
     jobs: list[Mapping[str, object]] = [
-        {"id": row_id, "queue": queue.wanted.name, "ref": None}
+        {"id": row_id, "queue": "" if is_drop else queue.wanted.name, "ref": None}
         for row_id, status, _, details in rows
         if status != "in_doubt" and (queue := decode_details(details).queue) is not None
     ]

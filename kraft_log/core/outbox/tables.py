@@ -69,7 +69,7 @@ TABLES: Final = (
         "kraft_outbox_jobs",  # the jobs that have left the first table lately
         (
             _Column("id", "text"),
-            _Column("queue", "text"),
+            _Column("queue", "text"),  # empty if the job was dropped as a row
             _Column("ref", "text", is_nullable=True),  # null if the job was cancelled or dropped as a row
             _Column("left_ms", "number"),
         ),

@@ -67,6 +67,14 @@ def test_the_cancel_of_a_refused_job_frees_its_key(outbox, enqueue):
     assert outbox.relay(drain=True) == 1
 
 
+def test_the_job_of_a_dropped_row_is_neither_finished_nor_cancelled(outbox, enqueue):
+    large = enqueue("x" * 2**21)
+    outbox.relay(drain=True)
+    assert outbox.drop("refused") == 1
+    status = outbox.state(large)
+    assert (status.state, status.is_cancelled, outbox.cancel(large)) == ("discarded", False, "discarded")
+
+
 def test_a_sent_job_is_remembered_for_a_week(engine, outbox, enqueue):
     ref = enqueue("old")
     outbox.relay(drain=True)
