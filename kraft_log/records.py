@@ -213,7 +213,7 @@ class JobStatus(Struct, frozen=True):
     error: str | None = None
     """The last error of an unfinished or dead job, if the client may read the queue's dead letters."""
     is_cancelled: bool = False
-    """Whether the job was cancelled. A partition remembers that for its last 1,000 cancelled jobs that have ended."""
+    """Whether the job was cancelled. A partition remembers that for its last 200 cancelled jobs that have ended."""
     note: str | None = None
     """What the job waits for besides a free worker, or what its state means."""
 

@@ -143,7 +143,8 @@ class SharePartition(OffsetRuns):
 
     def begin_at(self, offset: int) -> None:
         """Let a group that has given out nothing yet begin at a later offset."""
-        self.endings.note(max(0, self.next_offset), offset, Ending.SKIPPED)
+        # A deleted queue with the same name may have run the earlier jobs.
+        self.endings.note(max(0, self.next_offset), offset, Ending.UNKNOWN)
         self.next_offset = max(self.next_offset, offset)
         self._pass_cancelled()
 
@@ -274,8 +275,8 @@ class SharePartition(OffsetRuns):
 
     def _fail(self, runs: list[OffsetRun], ending: Ending) -> int:
         """Finish the runs without success, and return the number of their records."""
-        for run in runs:
-            self.endings.note(run.first, run.end, ending)
+        if runs:
+            self.endings.note_all(sorted((run.first, run.end) for run in runs), ending)
         return self._remove(runs)
 
     def _finish_unlocked(self, first: int, end: int, ending: Ending) -> int:

@@ -79,7 +79,7 @@ class JobStateData(Answer):
     is_cancelled: bool
     """Whether the job was cancelled by its reference.
 
-    A partition remembers that for its last 1,000 such jobs that the queue has passed, and a schedule for ten minutes.
+    A partition remembers that for its last 200 such jobs that the queue has passed, and a schedule for ten minutes.
     """
     note: str | None
     """What the job waits for besides a free worker, or what its state means."""

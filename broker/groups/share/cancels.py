@@ -12,7 +12,7 @@ from broker.groups.share.state import CancelKind, ShareState, StoredRange
 
 AHEAD_MAX: Final = 10_000
 """The most cancelled jobs of a partition that its queue has not reached."""
-REMEMBERED_MAX: Final = 1_000
+REMEMBERED_MAX: Final = 200
 
 
 class Cancels:

@@ -5,7 +5,7 @@ it. Successes leave no entry, so they never move that offset. At the limit, the 
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from operator import attrgetter
 from typing import Final
 
@@ -13,8 +13,8 @@ from msgspec import structs
 
 from broker.groups.share.state import NOT_RECORDED, EndedJobs, Ending, ShareState
 
-ENDINGS_MAX: Final = 1_000
-"""The most ranges of consecutive jobs with the same ending that a partition keeps."""
+ENDINGS_MAX: Final = 200
+"""The most ranges of consecutive jobs with the same ending that a partition keeps. Each old partition has so many."""
 _first_offset: Final[Callable[[EndedJobs], int]] = attrgetter("first_offset")
 
 
@@ -38,11 +38,9 @@ class Endings:
         """Begin to record. Nothing is known of the jobs that have ended in this whole `state`."""
         self.known_from = max(0, state.start_offset)
         self.cancels_known_from = state.forgotten_cancels_end
-        end = self.known_from
-        for jobs in state.ranges:
-            self.note(end, jobs.first_offset, Ending.UNKNOWN)
-            end = jobs.first_offset + jobs.count
-        self.note(end, state.next_offset, Ending.UNKNOWN)
+        firsts = [self.known_from, *(jobs.first_offset + jobs.count for jobs in state.ranges)]
+        ends = [*(jobs.first_offset for jobs in state.ranges), state.next_offset]
+        self.note_all(zip(firsts, ends, strict=True), Ending.UNKNOWN)
 
     def at(self, offset: int) -> Ending | None:
         """Return how a job has ended that `Cancels` does not name, or None if it has succeeded."""
@@ -77,6 +75,24 @@ class Endings:
         while len(self.ranges) > ENDINGS_MAX:
             self.known_from = max(self.known_from, self.ranges[0].end_offset)
             self._replace(0, 1, [])
+
+    def note_all(self, spans: Iterable[tuple[int, int]], ending: Ending) -> None:
+        """Do `note` for sorted pairs of `first` and `end`, but skip the work for those that would be forgotten."""
+        if not self.has_begun:
+            return
+        joined: list[tuple[int, int]] = []
+        for first, end in spans:
+            if first >= end:
+                continue
+            if joined and joined[-1][1] == first:
+                joined[-1] = (joined[-1][0], end)
+            else:
+                joined.append((first, end))
+        if len(joined) > ENDINGS_MAX:
+            _, forgotten_end = joined[-ENDINGS_MAX - 1]
+            self.known_from = max(self.known_from, forgotten_end)
+        for first, end in joined[-ENDINGS_MAX:]:
+            self.note(first, end, ending)
 
     def discard_letters(self) -> None:
         """Note that no dead letter waits any more."""

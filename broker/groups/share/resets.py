@@ -103,11 +103,13 @@ def _with_endings(state: ShareState, old: ShareState, offset: int) -> ShareState
     endings = Endings(old)
     if not endings.has_begun:
         return state
-    for jobs in old.ranges:
-        endings.note(jobs.first_offset, min(offset, jobs.first_offset + jobs.count), Ending.SKIPPED)
-    endings.note(old.next_offset, offset, Ending.SKIPPED)
+    skipped = [(jobs.first_offset, min(offset, jobs.first_offset + jobs.count)) for jobs in old.ranges]
+    skipped.append((old.next_offset, offset))
+    endings.note_all(((first, min(end, old.replayed_end)) for first, end in skipped), Ending.SKIPPED_IN_REPLAY)
+    endings.note_all(((max(first, old.replayed_end), end) for first, end in skipped), Ending.SKIPPED)
     endings.truncate(state.next_offset)
-    return endings.stored_in(state)
+    replayed_end = old.next_offset if state.next_offset < old.next_offset else 0
+    return structs.replace(endings.stored_in(state), replayed_end=max(old.replayed_end, replayed_end))
 
 
 def _with_cancels(state: ShareState, old: ShareState) -> ShareState:
@@ -130,7 +132,8 @@ def _kept_kind(state: ShareState, cancel: StoredRange) -> CancelKind | None:
         return CancelKind.REJECTED if is_ahead else None
     if state.range_at(cancel.first_offset) is not None:
         return CancelKind.REQUESTED  # the job has no lock, so the leader ends it at once
-    return CancelKind.FINISHED if is_ahead or _is_seek(state) else None
+    is_mirrored = state.copied_offset >= 0  # the source knows better how the job has ended
+    return None if is_mirrored and not is_ahead else CancelKind.FINISHED
 
 
 def _is_seek(wanted: ShareState) -> bool:

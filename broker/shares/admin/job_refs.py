@@ -8,7 +8,7 @@ other jobs.
 from msgspec import structs
 
 from broker.clock import Clock
-from broker.groups.share.state import Ending
+from broker.groups.share.state import ENDINGS_WITHOUT_LETTER, NOT_REPLAYED, Ending
 from broker.shares.admin.job_actions import cancel_refusal
 from broker.shares.admin.job_reports import CANCELLED_NOTE, report_ending, report_job
 from broker.shares.admin.letter_review import JobReader
@@ -67,7 +67,9 @@ def _report(queue: Queue, call: FindRef, record: tuple[int, bytes] | None, now_m
         return RefReport(JobReport(queue.partition, offset, "gone", note=note))
     job = report_job(queue, offset, now_ms)
     is_cancelled = queue.core.cancels.is_by_reference(offset)
-    may_be_dead = job.state in ("finished", "dead", "unknown") and not is_cancelled and _may_be_dead(queue, offset)
+    may_be_dead = (
+        job.state in ("finished", "dead", "discarded", "unknown") and not is_cancelled and _may_be_dead(queue, offset)
+    )
     return RefReport(job, is_cancelled, may_be_dead, timestamp_ms)
 
 
@@ -81,8 +83,9 @@ def _without_record(queue: Queue, offset: int) -> JobReport:
 def _may_be_dead(queue: Queue, offset: int) -> bool:
     endings = queue.core.endings
     if endings.has_begun and (ending := endings.at(offset)) is not Ending.UNKNOWN:
-        # A letter that has outlasted a replay may be all that is left of an expired job.
-        return ending is Ending.DEAD or (ending is Ending.EXPIRED and bool(queue.core.dead_count))
+        if ending not in ENDINGS_WITHOUT_LETTER:
+            return ending is Ending.DEAD
+        return any(NOT_REPLAYED < letters.replayed_from <= offset for letters in queue.letters.waiting)
     return bool(queue.unsealed_count) or any(letters.lowest_offset <= offset for letters in queue.letters.waiting)
 
 

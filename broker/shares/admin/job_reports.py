@@ -26,12 +26,13 @@ ACCEPTED_NOTE: Final = "it was accepted"
 CANCELLED_NOTE: Final = "it was cancelled"
 _ENDINGS: Final[dict[Ending | None, tuple[JobState, str]]] = {
     None: ("finished", ACCEPTED_NOTE),
-    Ending.UNKNOWN: ("unknown", "it is older than the failures and cancels that its partition remembers"),
+    Ending.UNKNOWN: ("unknown", "it is older than the queue, or than the failures and cancels that it remembers"),
     Ending.DEAD: ("dead", "its dead letter waits"),
     Ending.DISCARDED: ("discarded", "it has failed, and its dead letter was discarded"),
     Ending.RESENT: ("unknown", "its record has been deleted, and its dead letter may have been resent as a new job"),
     Ending.DROPPED: ("discarded", "it has failed or could not be read, and was dropped without a dead letter"),
-    Ending.SKIPPED: ("discarded", "it was skipped by the group's start or a seek"),
+    Ending.SKIPPED: ("discarded", "a seek has skipped it"),
+    Ending.SKIPPED_IN_REPLAY: ("unknown", "a seek has skipped it after a replay, and it may have succeeded before"),
     Ending.EXPIRED: ("discarded", "its record was missing or damaged when the queue needed it"),
 }
 """The state and the note for each ending. None is a success."""

@@ -94,7 +94,7 @@ class Walk:
     def __init__(self, seed):
         self.draw, self.now_ms, self.wall_ms, self.position = random.Random(seed), 0, 1_800_000_000_000, 0
         self.coordinator = Coordinator([])
-        self.coordinator.group.put_state(PARTITION, ShareState("jobs", next_offset=0))
+        self.coordinator.group.put_state(PARTITION, ShareState("jobs", next_offset=0, endings_known_from=0))
         self.coordinator.append()
         self.written = {(0, 0): content(self.coordinator.state)}
         """The content of every state that a leader has had when it wrote, by epoch and sequence."""

@@ -1,6 +1,5 @@
 """A job's reference shows its state and cancels it, wherever the job is (Q2). Waiting retries stop no other job."""
 
-import base64
 import datetime as dt
 import time
 
@@ -11,9 +10,10 @@ from broker.groups.share import cancels
 from broker.replication.replica import ACKS_ALL
 from broker.shares import limits
 from broker.shares.admin import job_actions, queue_health
-from kraft_log.core.queues.ref_texts import scheduled_ref, written_ref
+from kraft_log.core.queues.ref_texts import written_ref
 from metadata import features
-from tests.api.http.harness.queues import HttpQueue, retry, run_command, values
+from tests.api.http.harness.job_refs import cancel, declared, found, hand_over, schedule, states
+from tests.api.http.harness.queues import retry, run_command, values
 from tests.api.http.harness.real_groups import C, group_cluster
 from tests.waiting import until
 from wire.record_batch import build_batch
@@ -28,45 +28,6 @@ async def nodes(tmp_path_factory):
     settings = ["broker.session.timeout.ms=60000", "replica.fetch.wait.max.ms=20"]
     async with group_cluster(tmp_path_factory.mktemp("refs"), size=3, replicas=1, settings=settings) as api:
         yield api
-
-
-async def declared(nodes, *jobs, **options):
-    """Return a queue that has had no worker, and the references of its jobs."""
-    queue = await HttpQueue(nodes).create(*jobs, **options)
-    answer = await nodes("PUT", queue.path, json={"topics": [queue.name]})
-    assert answer.status < 300, answer
-    return queue, [written_ref(queue.name, 0, offset, job.encode()) for offset, job in enumerate(jobs)]
-
-
-async def found(queue, ref, status=200):
-    answer = await queue.api("GET", f"{queue.path}/jobs:state", params={"ref": ref}, node=2)
-    assert answer.status == status, answer
-    return answer.body
-
-
-async def states(queue, refs):
-    return [(await found(queue, ref))["state"] for ref in refs]
-
-
-async def cancel(queue, ref):
-    answer = await queue.api("POST", f"{queue.path}/jobs:cancel-ref", json={"ref": ref}, node=2)
-    return answer.body["result"] if answer.status == 200 else f"{answer.status}: {answer.body['message']}"
-
-
-async def schedule(queue, text, **fields):
-    value = {"type": "BINARY", "data": base64.b64encode(text.encode()).decode()}
-    answer = await queue.api("POST", f"{C}/topics/{queue.name}/schedules", json={"value": value, **fields})
-    assert answer.status == 200, answer
-    due_ms = round(dt.datetime.fromisoformat(answer.body["due"]).timestamp() * 1000)
-    return scheduled_ref(queue.name, due_ms, answer.body["id"])
-
-
-async def hand_over(queue, capfd):
-    former = queue.api.cluster.leader(queue.topic).node
-    successor_id = next(one for one in queue.topic.partitions[0].replicas if one != former.broker_id)
-    words = "partition", "transfer-leader", f"{queue.name}-0", "--to", successor_id, "--keep"
-    assert (await run_command(queue.api, capfd, *words))[0] == 0
-    await until(lambda: queue.api.cluster.leader(queue.topic).node is not former)
 
 
 async def test_q2_a_reference_shows_each_state_and_cancels_each_unfinished_job_without_a_dead_letter(nodes):
