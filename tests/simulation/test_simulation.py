@@ -30,6 +30,7 @@ from tests.simulation.harness.kinds import (
     FLAPPING,
     FLOODS,
     GROUPS,
+    JOB_STATES,
     LATE_JOINS,
     LATE_RETRIES,
     MIRRORS,
@@ -44,6 +45,7 @@ from tests.simulation.harness.kinds import (
     RACK_TRANSACTIONS,
     RACKS,
     REPLICATION,
+    RESENT_JOBS,
     SCHEDULES,
     SLOW_DISKS,
     THROTTLED_QUEUES,
@@ -57,6 +59,7 @@ from tests.simulation.harness.series import RecordCounts, few, many
 from tests.simulation.progress.course import NETWORK_FAULTS
 from tests.simulation.queues.cancelling import CANCELLED, CANCELLED_BLOCKED, CANCELS
 from tests.simulation.queues.expiring import CHECKS
+from tests.simulation.queues.job_states import DISCARDS, REFUSED_REPLAYS, REPLAYS, RESENDS, RETRIES, SKIPS, TOLD
 from tests.simulation.queues.ordering import KEPT_OPEN, NODE_FULL, PARTITION_FULL, RETRIED, SAME_KEY, SEEKS
 from tests.simulation.queues.trimming import TRIMS
 from tests.simulation.racks.course import FOLLOWER_READS, SENT_BACK
@@ -218,6 +221,16 @@ def test_a_cancelled_job_never_begins_and_no_other_is_lost_whatever_fails(
     seed: int, record_counts: RecordCounts
 ) -> None:
     record_counts(checked(seed, CANCELLED_JOBS).transactions)
+
+
+@each_seed(many(range(16), occur=(*TOLD.values(), RETRIES, DISCARDS, REPLAYS, REFUSED_REPLAYS, SKIPS)))
+def test_a_jobs_state_is_true_or_unknown_whatever_fails(seed: int, record_counts: RecordCounts) -> None:
+    record_counts(checked(seed, JOB_STATES).transactions)
+
+
+@each_seed(many(range(6), occur=(RESENDS,)))
+def test_a_resent_job_is_never_said_to_have_ended(seed: int, record_counts: RecordCounts) -> None:
+    record_counts(checked(seed, RESENT_JOBS).transactions)
 
 
 @each_seed(many(range(4), means={SAME_KEY: 10}))

@@ -27,7 +27,7 @@ from tests.simulation.operator.cluster import OperatedCluster
 from tests.simulation.operator.course import OperatorCourse
 from tests.simulation.operator.mistakes import Mistakes
 from tests.simulation.progress.course import LastingPartition, ProgressCourse
-from tests.simulation.queues import cancelling
+from tests.simulation.queues import cancelling, job_states
 from tests.simulation.queues.course import QueueCourse, QueueNemesis
 from tests.simulation.queues.expiring import ExpiringCourse, ExpiryFaults
 from tests.simulation.queues.ordering import KeyedCluster, OrderedCourse, OrderedEverythingCourse, OrderedNemesis
@@ -75,6 +75,8 @@ THROTTLED_QUEUES: Final = "throttled-queues"
 TRIMMED_QUEUES: Final = "trimmed-queues"
 EXPIRING_QUEUES: Final = "expiring-queues"
 CANCELLED_JOBS: Final = "cancelled-jobs"
+JOB_STATES: Final = "job-states"
+RESENT_JOBS: Final = "resent-jobs"
 ORDERED_QUEUES: Final = "ordered-queues"
 ORDERED_EVERYTHING: Final = "ordered-everything"
 SCHEDULES: Final = "schedules"
@@ -121,6 +123,8 @@ KINDS: Final = {
     TRIMMED_QUEUES: Kind(TrimmedCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
     EXPIRING_QUEUES: Kind(ExpiringCourse, ExpiryFaults, ((4, 3), (4, 3), (3, 3)), WholeCluster),
     CANCELLED_JOBS: Kind(cancelling.CancellingCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3)), cancelling.KeyedCluster),
+    JOB_STATES: Kind(job_states.JobStatesCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
+    RESENT_JOBS: Kind(job_states.ResentJobsCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
     ORDERED_QUEUES: Kind(OrderedCourse, OrderedNemesis, ((3, 3), (3, 3), (4, 3)), KeyedCluster),
     ORDERED_EVERYTHING: Kind(OrderedEverythingCourse, MachineFaults, ((3, 3), (3, 1), (3, 3), (4, 3)), WholeCluster),
     SCHEDULES: Kind(ScheduleCourse, ScheduleNemesis, ((3, 3), (3, 3), (4, 3))),

@@ -88,6 +88,10 @@ class Canceller(HttpWorker):
         reached = {job.offset for job in listing.jobs}
         newest = len(self.cluster.checkers(*key).committed) - self.rng.randint(1, 10)
         offset = self.rng.choice(sorted(reached)) if reached and self.rng.random() < 0.6 else max(0, newest)
+        await self._cancel(key, offset, reached)
+
+    async def _cancel(self, key: Key, offset: int, reached: set[int]) -> None:
+        partition = SharedPartition(*key)
         page = await self._call(calls.SearchRecords(partition, [], offset, offset + 1))
         if page is None or (digest := dict(page.matches).get(offset)) is None:
             return

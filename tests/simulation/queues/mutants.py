@@ -8,9 +8,11 @@ from unittest.mock import patch
 from msgspec import structs
 
 from broker.errors import OutcomeUnknownError
+from broker.groups.share import resets
 from broker.groups.share.cancels import Cancels
 from broker.groups.share.state import RecordState, ShareState, Verdict
 from broker.shares import context, letter_writer, queue
+from broker.shares.admin import letter_review
 from broker.shares.job_log import JobLog
 from broker.shares.key_order import KeyOrder
 from broker.shares.partition import Form, SharePartition
@@ -22,8 +24,10 @@ from logstore.segments.segment import Segment
 from tests.simulation.harness.kinds import (
     CANCELLED_JOBS,
     EXPIRING_QUEUES,
+    JOB_STATES,
     ORDERED_QUEUES,
     QUEUES,
+    RESENT_JOBS,
     THROTTLED_QUEUES,
     TRIMMED_QUEUES,
 )
@@ -180,6 +184,44 @@ def retries_lose_their_position() -> Iterator[None]:
 @mutant("cancels are not stored", "Q2", kind=CANCELLED_JOBS)
 def cancels_stay_in_memory() -> Iterator[None]:
     with patch.object(Cancels, "stored", lambda *_, **__: []):
+        yield
+
+
+@mutant("the endings of jobs are not stored", "Q11", kind=JOB_STATES)
+def endings_stay_in_memory() -> Iterator[None]:
+    stored = SharePartition.stored
+
+    def without_endings(core: SharePartition, *arguments: Any, **named: Any) -> ShareState:
+        return structs.replace(stored(core, *arguments, **named), endings=[])
+
+    with patch.object(SharePartition, "stored", without_endings):
+        yield
+
+
+@mutant("a replay forgets the cancels that the queue has passed", "Q2", kind=JOB_STATES)
+def replays_forget_cancels() -> Iterator[None]:
+    with patch.object(resets, "_kept_kind", lambda *_: None):
+        yield
+
+
+@mutant("a letter that has outlasted a replay revives its cancelled job", "Q2", kind=JOB_STATES)
+def retries_forget_cancels() -> Iterator[None]:
+    revive = SharePartition.revive
+
+    def forget_and_revive(core: SharePartition, offset: int) -> None:
+        core.cancels.forget(offset)
+        revive(core, offset)
+
+    with (
+        patch.object(letter_review, "_is_obsolete", lambda *_: False),
+        patch.object(SharePartition, "revive", forget_and_revive),
+    ):
+        yield
+
+
+@mutant("a resent job counts as gone", "Q11", kind=RESENT_JOBS)
+def resent_jobs_are_gone() -> Iterator[None]:
+    with patch.object(letter_review, "_has_expired", lambda *_: False):
         yield
 
 
