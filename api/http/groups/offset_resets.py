@@ -30,6 +30,7 @@ from api.http.groups.group_offsets import (
     offsets_path,
     topic_by_name,
 )
+from api.http.previews.lost_work import confirmed
 from api.http.protocol.answers import Listing
 from api.http.protocol.errors import RETRIABLE, ApiError, Outcome, StaleRouteError, bad_request
 from api.http.protocol.fields import TimestampField, timestamp_ms
@@ -177,6 +178,10 @@ async def reset_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequ
     if dead_count := sum(row.dead_count or 0 for row in rows):
         sentence = f"This clears {counted(dead_count, 'dead letter')}, whose jobs run again."
         yield protection_ends(sentence, is_destructive=False, dead_letters=dead_count)
+    if cancelled_count := sum(row.cancelled_count or 0 for row in rows):
+        jobs = counted(cancelled_count, "cancelled job")
+        sentence = f"This runs up to {jobs}, because the queue has forgotten its oldest cancels."
+        yield confirmed(protection_ends(sentence, cancelled_jobs=cancelled_count))
     skipping = {(row.topic_name, row.partition_id): row.offset for row in rows if row.skipped_count != 0}
     for name in {name for name, _ in skipping}:
         require_insight(on_topic(Operation.READ), name)

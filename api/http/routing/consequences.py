@@ -46,7 +46,7 @@ class Consequence(Answer):
     needs_confirmation: bool = False
     """Whether unfinished jobs, waiting dead letters or pending schedules are destroyed as a side effect, or may be.
 
-    A command in a script then needs `-y`.
+    It is also set if a replay may run a cancelled job. A command in a script then needs `-y`.
     """
     change_indexes: list[int] = msgspec.field(default_factory=list)
     """The positions of the request's changes that cause this."""

@@ -105,8 +105,10 @@ export function resetOffsets(group, topics, { isQueue }) {
   });
 }
 
-function boundOffset({ topic_name, partition_id, new_offset, is_replay, replayed_count, skipped_count, dead_count }) {
-  return { topic_name, partition_id, offset: new_offset, is_replay, replayed_count, skipped_count, dead_count };
+function boundOffset(row) {
+  const { topic_name, partition_id, is_replay, replayed_count, skipped_count, dead_count, cancelled_count } = row;
+  const counts = { replayed_count, skipped_count, dead_count, cancelled_count };
+  return { topic_name, partition_id, offset: row.new_offset, is_replay, ...counts };
 }
 
 function moveTable(moves) {

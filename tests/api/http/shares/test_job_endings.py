@@ -192,6 +192,23 @@ async def test_q2_a_replay_keeps_the_cancels_and_counts_those_that_it_has_forgot
     assert values(await queue.acquire(**WAIT)) == ["b", "e"]
 
 
+@pytest.mark.parametrize("version", [17, 99], ids=["with endings", "before version 17"])
+async def test_q2_a_script_needs_y_for_a_replay_of_a_forgotten_cancel(nodes, capfd, monkeypatch, version):
+    monkeypatch.setattr(features, "KNOWN_OUTCOMES", version)
+    monkeypatch.setattr(cancels, "REMEMBERED_MAX", 1)
+    queue, refs = await declared(nodes, *"abc")
+    replay = "group", "seek", queue.name, "--to", "start"
+    await cancel(queue, refs[0])
+    assert (await run_command(nodes, capfd, *replay))[0] == 0
+
+    await cancel(queue, refs[1])
+    code, output = await run_command(nodes, capfd, *replay)
+    assert (code != 0, "This runs up to 1 cancelled job" in output) == (True, True)
+    await queue.described(lag=1)
+    assert (await run_command(nodes, capfd, *replay, "-y"))[0] == 0
+    assert values(await queue.acquire(**WAIT)) == ["a", "c"]
+
+
 async def test_q11_a_resent_job_is_unknown_from_before_its_copy_is_written(nodes, capfd, monkeypatch):
     queue, refs = await declared(nodes, "interrupted", "resent")
     await work(queue, "reject", "reject")
