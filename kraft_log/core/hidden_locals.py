@@ -68,13 +68,14 @@ def _replace_frames(error: BaseException, owner: Owner) -> Owner:
     while entry is not None:
         frame = entry.tb_frame
         owner = owner_of(str(frame.f_globals.get("__name__")), owner)
+        line = entry.tb_lineno or 0  # an instruction may have none
         if owner == "application":
-            entries.append((frame, entry.tb_lasti, entry.tb_lineno))
+            entries.append((frame, entry.tb_lasti, line))
         else:
-            entries.append((_empty_copy(frame), -1, entry.tb_lineno))
+            entries.append((_empty_copy(frame, line), 0, line))
         entry = entry.tb_next
     for frame, instruction, line in reversed(entries):
-        entry = TracebackType(entry, frame, instruction, line or 0)
+        entry = TracebackType(entry, frame, instruction, line)
     BaseException.with_traceback(error, entry)  # a frozen dataclass would refuse an assignment
     return owner
 
@@ -83,14 +84,17 @@ def _unstarted() -> Iterator[None]:
     yield
 
 
-def _empty_copy(frame: FrameType) -> FrameType:
-    """Return the frame of a generator that has not started, which has no variables and no caller."""
+def _empty_copy(frame: FrameType, line: int) -> FrameType:
+    """Return the frame of a generator that has not started, which has no variables and no caller.
+
+    Its first instruction is on this line, because Python and Django look a traceback's line up by its instruction.
+    """
     code = frame.f_code
     renamed = _unstarted.__code__.replace(
         co_filename=code.co_filename,
         co_name=code.co_name,
         co_qualname=code.co_qualname,
-        co_firstlineno=code.co_firstlineno,
+        co_firstlineno=line,
     )
     empty: FrameType = FunctionType(renamed, frame.f_globals)().gi_frame
     return empty

@@ -118,6 +118,26 @@ def test_a_traceback_keeps_its_lines_and_the_applications_variables(kraft_cluste
     assert "tests.python.access.test_hidden_secrets:messages" in places_of(["of the generator"], lookup.value)
 
 
+@pytest.mark.ci
+def test_djangos_error_page_and_pythons_own_report_show_the_lines_of_empty_frames():
+    pytest.importorskip("django")
+    program = f"""
+import sys, django.conf, django.views.debug, kraft_log
+django.conf.settings.configure(SECRET_KEY="a")
+django.setup()
+try:
+    kraft_log.Client("127.0.0.1:{closed_port()}").list_topics()
+except kraft_log.Unavailable:
+    reporter = django.views.debug.ExceptionReporter(None, *sys.exc_info())
+    print(reporter.get_traceback_text(), len(reporter.get_traceback_html()))
+    raise
+"""
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False)
+
+    assert "in list_topics\n    return run(" in ended.stdout, ended.stderr
+    assert "in list_topics\n    return run(" in ended.stderr
+
+
 def test_a_callback_keeps_its_variables_and_may_raise_a_frozen_exception():
     @dataclasses.dataclass(frozen=True)
     class NoTokenError(Exception):
