@@ -45,6 +45,7 @@ def split_defaults(document: Any, value: Any, encode: Callable[[Any], bytes], *,
         fields = dict(enumerate(map(Field, value))) if isinstance(value, COLLECTIONS) else {}
     if hasattr(value, "__pydantic_fields_set__"):
         omitted.unset = [name for name in type(value).model_fields if name not in value.model_fields_set]
+        _add_conditional_fields(omitted, document, value, encode)
     entries = dict(entries_of(document))
     if isinstance(value, Struct) and value.__struct_config__.omit_defaults:
         skipped = [name for name, field in fields.items() if name not in entries and field.value is not msgspec.UNSET]
@@ -64,6 +65,16 @@ def split_defaults(document: Any, value: Any, encode: Callable[[Any], bytes], *,
         if field.attribute != name:
             omitted.attributes[str(name)] = field.attribute
     return omitted
+
+
+def _add_conditional_fields(omitted: Omitted, document: Any, model: Any, encode: Callable[[Any], bytes]) -> None:
+    """Add the fields that a Pydantic model's `exclude_if` has left out. `exclude` may mark a secret, so it holds."""
+    for attribute, info in type(model).model_fields.items():
+        name = info.serialization_alias or attribute
+        if getattr(info, "exclude_if", None) and not info.exclude and name not in document:
+            omitted.fields[name] = msgspec.json.decode(encode(getattr(model, attribute)))
+            if name != attribute:
+                omitted.attributes[name] = attribute
 
 
 class Restoration:

@@ -236,6 +236,18 @@ def test_an_unset_field_with_a_factory_keeps_its_value_and_stays_unset():
     assert (arrived.id, arrived.model_dump(exclude_unset=True)) == (patch.id, {"name": None})
 
 
+@pytest.mark.skipif(not hasattr(pydantic.Field(), "exclude_if"), reason="not applicable: Pydantic is older than 2.12")
+@pytest.mark.parametrize("given_fields", [{}, {"currency": "EUR"}])
+def test_a_field_that_a_model_leaves_out_for_its_value_keeps_that_value(given_fields):
+    def refund_class(default):
+        field = pydantic.Field(default, exclude_if=lambda currency: currency == default)
+        return pydantic.create_model("Refund", currency=(str, field))
+
+    former = refund_class("EUR")
+    arrived = deployed(former, former(**given_fields), refund_class("USD"))
+    assert (arrived.currency, arrived.model_fields_set) == ("EUR", set(given_fields))
+
+
 def test_a_field_that_is_renamed_behind_an_alias_or_a_validator_keeps_its_value():
     class Aliased(pydantic.BaseModel):
         money: str = pydantic.Field("USD", validation_alias=pydantic.AliasChoices("money", "currency"))
