@@ -132,7 +132,10 @@ class ScheduleReceipt(Answer):
     `id` and `due` are then those of the first schedule.
     """
     ref: str | UnsetType = UNSET
-    """The reference for `jobs:state` and `jobs:cancel-ref`, if the request has a `deduplication_id`."""
+    """The reference for `jobs:state` and `jobs:cancel-ref`, if the request has a `deduplication_id`.
+
+    Over ten minutes after a cancel, a job with the same id, time and value gets the cancelled job's reference again.
+    """
     next_times: list[str] | UnsetType = UNSET
     """The next three times of a repeating schedule, beginning with `due`."""
     cron: str | UnsetType = UNSET

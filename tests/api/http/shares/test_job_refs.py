@@ -266,6 +266,19 @@ async def test_d6_a_cancelled_jobs_reference_does_not_name_the_next_job_with_its
     assert not (await enqueue_unique(queue, "third"))["is_duplicate"], "the moved job has held the id"
 
 
+@pytest.mark.parametrize("has_digest", [True, False])
+async def test_d6_a_repeated_cancel_spares_a_successor_with_the_same_time_and_value(nodes, has_digest):
+    queue, _ = await declared(nodes)
+    at = (dt.datetime.now(dt.UTC) + dt.timedelta(days=1)).isoformat()
+    first = (await enqueue_unique(queue, "same", at=at))["ref"]
+    first = first if has_digest else first.rpartition(":")[0]
+    assert await cancel(queue, first) == "cancelled"
+    second = (await enqueue_unique(queue, "same", at=at))["ref"]
+
+    assert await cancel(queue, first) == "cancelled"
+    assert await states(queue, [first, second]) == ["finished", "scheduled"]
+
+
 async def test_d6_below_metadata_version_17_a_written_job_keeps_its_id_and_its_former_reference(nodes, monkeypatch):
     queue, _ = await declared(nodes)
     with monkeypatch.context() as older:
