@@ -34,7 +34,8 @@ LISTED_RANGES_MAX: Final = 4_096
 """A state with more ranges keeps them in `RangePages`."""
 
 Entry = TypeVar("Entry", StoredRange, WaitingLetters, EndedJobs)
-_first_offset: Final[Callable[[StoredRange | EndedJobs], int]] = attrgetter("first_offset")
+_first_offset: Final[Callable[[StoredRange], int]] = attrgetter("first_offset")
+_first_ended: Final[Callable[[EndedJobs], int]] = attrgetter("first_offset")
 _first_number: Final[Callable[[WaitingLetters], int]] = attrgetter("first_number")
 
 
@@ -92,7 +93,7 @@ def applied(state: ShareState, change: ShareState) -> ShareState:
         change,
         ranges=_replaced_ranges(state.ranges, change.ranges) if change.ranges else state.ranges,
         cancels=_replaced(state.cancels, change.cancels, _first_offset) if change.cancels else state.cancels,
-        endings=_replaced(state.endings, change.endings, _first_offset) if change.endings else state.endings,
+        endings=_replaced(state.endings, change.endings, _first_ended) if change.endings else state.endings,
         waiting_letters=_replaced(state.waiting_letters, change.waiting_letters, _first_number),
         reasons=_replaced_reasons(state.reasons, change.reasons),
         cleared_unsealed_offsets=state.cleared_unsealed_offsets,

@@ -130,7 +130,7 @@ async def test_q11_nothing_new_is_stored_before_version_17_and_earlier_ends_are_
         assert await states(queue, refs[:3]) == ["finished", "dead", "finished"]
         await seek(queue, offset=3)
         state = stored(queue)
-        assert (state.endings, state.endings_known_from, state.cancels_known_from) == ([], -1, 0)
+        assert (state.endings, state.endings_known_from, state.cancels_known_from, state.replayed_end) == ([], -1, 0, 0)
         assert [letters.replayed_from for letters in state.waiting_letters] == [-1]
         (running,) = await queue.acquire(1, **WAIT)
         await work(queue, "accept")
