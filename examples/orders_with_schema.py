@@ -20,6 +20,8 @@ class Order(BaseModel):
 def main() -> None:
     with Client() as kraft:
         kraft.create_topic("orders", exist_ok=True)
+        # With this level, the model can get further fields that have a default.
+        kraft.api.update_subject_config("orders-value", {"compatibility": "FORWARD"})
         schema = json.dumps(Order.model_json_schema())
         kraft.api.register_schema("orders-value", {"schemaType": "JSON", "schema": schema})
 

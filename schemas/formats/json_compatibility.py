@@ -22,8 +22,12 @@ _LIMITS: Final = {
     "object": ("minProperties", "maxProperties"),
 }
 _OPEN: Final = (
-    "the writer's object is open, so it may have any value here, and the reader restricts it: close the object with "
-    '"additionalProperties": false from its first version on, or use the level FORWARD'
+    "the writer's object is open, so it may have any value here, and the reader restricts it: to add a property, set "
+    "the subject's level to FORWARD"
+)
+_CLOSED: Final = (
+    "the reader's object is closed and lacks this property: keep a property that you wanted to remove, or set the "
+    "subject's level to BACKWARD to add one"
 )
 
 
@@ -164,7 +168,7 @@ class _Comparison:
                 continue
             if name not in read and not _is_open(reader) and _undeclared_schema(reader, name) is None:
                 if former.kind != NOTHING:
-                    yield Problem(f"/{path}", "the reader's object is closed and lacks this property: keep it")
+                    yield Problem(f"/{path}", _CLOSED)
                 continue
             yield from self._below(path, shape, former)
             is_required = name in now_required or (name not in written and name in _list(reader, "required"))

@@ -31,7 +31,7 @@ STORED: Final = frozenset({"data"})
 
 _NULL: Final = b"null"
 SchemaIdField = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
-VersionField = Annotated[int, Meta(ge=1, le=NUMBER_MAX)]
+VersionField = Annotated[int, Meta(ge=1, le=NUMBER_MAX)] | Literal["compatible"]
 A_RECORD: Final = {"key": {"type": "STRING", "data": "k"}, "value": {"type": "JSON", "data": {"n": 1}}}
 
 
@@ -191,7 +191,11 @@ class ProduceRequestData(Struct, forbid_unknown_fields=True, kw_only=True):
     subject: str | None = None
     """The subject from which to take the schema, instead of `TOPIC-key` or `TOPIC-value`."""
     schema_version: VersionField | None = None
-    """The version of the subject to use, instead of the latest version."""
+    """The version of the subject to use, instead of the latest version.
+
+    With `compatible`, data that does not fit the latest version gets the newest older version that it fits, and whose
+    records the latest version can read.
+    """
     schema: str | None = None
     """The text of the schema to use, which is registered if the subject does not have it yet. It needs `type`."""
 

@@ -5,7 +5,7 @@ A refusal has one of the node's error codes, like every error of a produce reque
 """
 
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 from msgspec import UNSET
@@ -22,11 +22,12 @@ from api.http.writes.records_v3 import Data, EncodedData, ProduceResponseData, S
 from broker.errors import OutcomeUnknownError
 from broker.schemas.calls import KnownSchema, RegisterSchema
 from broker.schemas.client import SchemaClient
+from broker.schemas.jobs import Compare
 from broker.steps import Pace
 from schemas.decisions import check_source
 from schemas.errors import Code, RegistryError, invalid_schema
 from schemas.framing import prefix_of
-from schemas.model import LATEST, SchemaSource
+from schemas.model import LATEST, Level, SchemaSource
 from schemas.registry import schema_not_found
 from schemas.subjects import subject_named, subject_of, topic_of
 from wire.errors import RefusedError
@@ -34,6 +35,8 @@ from wire.record_batch import RecordFields
 
 SCHEMAS_MAX: Final = 100
 """The most different `SchemaChoice` values that one request may have."""
+OLDER_VERSIONS_MAX: Final = 50
+"""How far below the latest version `compatible` looks. An invalid value is tried with each of these versions."""
 _NULL: Final = b"null"
 _SCHEMA_TYPES: Final = {data_type: schema_type for schema_type, data_type in DATA_TYPES.items()}
 _plain_data: Final[msgspec.json.Decoder[Data]] = msgspec.json.Decoder(Data)
@@ -50,7 +53,7 @@ class SchemaChoice(NamedTuple):
     data_type: SchemaDataType | None = None
     schema_id: int | None = None
     subject: str | None = None
-    version: int | None = None
+    version: int | Literal["compatible"] | None = None
     text: str | None = None
 
     @property
@@ -106,7 +109,7 @@ async def _find(client: SchemaClient, choice: SchemaChoice) -> Chosen:
         if not client.is_foreign:
             await check_schema(client, known, likely=subject)
         return Chosen(known, None, None)
-    version = LATEST if choice.version is None else choice.version
+    version = choice.version if isinstance(choice.version, int) else LATEST
     if choice.text is not None:
         if choice.data_type is None:
             raise invalid_schema("with schema, type must be AVRO, JSONSCHEMA or PROTOBUF")
@@ -142,6 +145,47 @@ async def encode_documents(
     return results
 
 
+async def encode_as_chosen(
+    client: SchemaClient, choice: SchemaChoice, chosen: Chosen, documents: Sequence[bytes]
+) -> list[tuple[Chosen, bytes | str]]:
+    """Do `encode_documents` with the schema that was found for `choice`, and return each result with its schema.
+
+    With the version `compatible`, a document that does not fit gets an older version if there is one that it fits.
+    Otherwise its result says why it does not fit the latest version.
+    """
+    results = [(chosen, result) for result in await encode_documents(client, chosen.known, documents)]
+    if choice.version != "compatible":
+        return results
+    assert chosen.version is not None
+    for version in range(chosen.version - 1, max(0, chosen.version - 1 - OLDER_VERSIONS_MAX), -1):
+        refused = [index for index, (_, result) in enumerate(results) if isinstance(result, str)]
+        if not refused:
+            break
+        if (older := await _readable_version(client, choice._replace(version=version), chosen.known)) is None:
+            continue
+        retried = await encode_documents(client, older.known, [documents[index] for index in refused])
+        for index, result in zip(refused, retried, strict=True):
+            if not isinstance(result, str):
+                results[index] = older, result
+    return results
+
+
+async def _readable_version(client: SchemaClient, choice: SchemaChoice, latest: KnownSchema) -> Chosen | None:
+    """Return the chosen version, or None if it is deleted, or if a reader with the `latest` schema could fail on it."""
+    try:
+        older = await choose_schema(client, choice)
+        [problems] = await client.converter.run(Compare(latest.definition, [older.known.definition], Level.BACKWARD))
+    except ApiError as error:
+        if error.status != 422:
+            raise
+        return None
+    except RegistryError:  # an imported schema may have a fault for which it can't be compared
+        return None
+    except RefusedError as refused:
+        raise from_refusal(refused) from None
+    return None if problems else older
+
+
 async def encode_records(client: SchemaClient, records: Sequence[Any], topics: Sequence[str]) -> dict[int, ApiError]:
     """Replace each `SchemaData` key or value in the records, in place, with the data that is to be stored.
 
@@ -175,22 +219,21 @@ async def _encode_some(
     client: SchemaClient, choice: SchemaChoice, documents: dict[int, bytes], records: Sequence[Any]
 ) -> dict[int, ApiError]:
     try:
-        known, subject, version = await choose_schema(client, choice)
+        chosen = await choose_schema(client, choice)
     except ApiError as error:
         if error.status not in (400, 422):
             # Missing rights or an unavailable registry fail the whole request, not single records.
             raise
         return dict.fromkeys(documents, error)
-    schema_id = known.schema.schema_id
-    data_type = DATA_TYPES[known.schema.source.schema_type]
-    results = iter(
-        await encode_documents(client, known, [document for document in documents.values() if document != _NULL])
-    )
+    data_type = DATA_TYPES[chosen.known.schema.source.schema_type]
+    given = [document for document in documents.values() if document != _NULL]
+    results = iter(await encode_as_chosen(client, choice, chosen, given))
     errors = {}
     pace = Pace()
     for index, document in documents.items():
         await pace.pause_if_due()
-        result = None if document == _NULL else next(results)
+        (known, subject, version), result = (chosen, None) if document == _NULL else next(results)
+        schema_id = known.schema.schema_id
         if isinstance(result, str):
             errors[index] = serialization_error(f"the {choice.part} does not fit schema {schema_id}: {result}")
         else:

@@ -89,11 +89,14 @@ class EncodedValue(Struct, gc=False):
 
     data: bytes | None = None
     error: str = ""
+    schema_version: int | None = None
+    """The version with which the value was encoded, unless that is the version of the whole response."""
 
 
 class Encoded(Struct, gc=False):
     schema_id: int
     results: list[EncodedValue]
+    schema_version: int | None = None
 
 
 _decode_encoded: Final = msgspec.json.Decoder(Encoded).decode
@@ -131,7 +134,7 @@ async def _encode(session: Session, topic: str, subject: str, writes: Sequence[P
     if not documents:
         return
     left_s = min(write.run.deadline_s for write in writes) - monotonic()
-    call = encoding_call(topic, documents, subject=subject)
+    call = encoding_call(topic, documents, subject=subject, schema_version="compatible")
     try:
         answer = await session.request(call, timeout_s=left_s, _limits_whole_call=True)
         results = iter(read_encoded(answer.body, len(documents)).results)

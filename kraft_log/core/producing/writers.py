@@ -37,7 +37,9 @@ def to_entry(topic: str, message: Message, *, schema: bool | str, is_traced: boo
             document = msgspec.json.decode(row.value, type=msgspec.Raw)
         except msgspec.DecodeError as error:
             raise ValueError(f"with a schema, bytes must be JSON: {error}") from None
-        entry["value"] = {"data": document} if schema is True else {"data": document, "subject": schema}
+        entry["value"] = {"data": document, "schema_version": "compatible"}
+        if schema is not True:
+            entry["value"]["subject"] = schema  # type: ignore[index]  # it was just set
     elif row.value is not None:
         entry["value"] = _binary(row.value)
     if row.key is not None:

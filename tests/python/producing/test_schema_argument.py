@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import json
+import re
 
 import pydantic
 import pytest
@@ -127,3 +128,64 @@ def test_json_names_the_schema_of_a_value_that_was_not_decoded(model):
         with pytest.raises(ValueError, match=r"JSON|truncated") as raised:
             Record(value=value).json(*model)
         assert "schema" not in str(raised.value)
+
+
+def avro(*fields):
+    return {"schema": json.dumps({"type": "record", "name": "Refund", "fields": fields})}
+
+
+CENTS = {"name": "cents", "type": "long", "default": 0}
+NOTE = {"name": "note", "type": "string", "default": ""}
+
+
+@pytest.mark.parametrize("write", WRITES)
+def test_an_old_producer_uses_the_newest_version_that_takes_its_value(kraft, kraft_client, topic, write):
+    subject = f"{topic}-value"
+    kraft_client.api.update_subject_config(subject, {"compatibility": "FULL"})
+    versions = [avro(CENTS), avro(CENTS, NOTE), avro(NOTE, CENTS), avro(NOTE)]
+    ids = [kraft_client.api.register_schema(subject, version)["id"] for version in versions]
+    kraft_client.api.delete_subject_version(subject, "3")
+
+    WRITES[write](kraft, topic, True)  # noqa: FBT003 - the argument `schema`
+
+    assert int.from_bytes(next(kraft_client.read(topic, follow=True)).value[1:5]) == ids[1]
+
+
+@pytest.mark.parametrize("write", WRITES)
+def test_a_forgotten_required_field_is_refused_although_an_older_version_lacks_it(kraft, kraft_client, topic, write):
+    subject = f"{topic}-value"
+    kraft_client.api.update_subject_config(subject, {"compatibility": "FORWARD"})
+    for version in (avro(CENTS), avro(CENTS, {"name": "currency", "type": "string"})):
+        kraft_client.api.register_schema(subject, version)
+
+    with pytest.raises(Refused, match="currency"):
+        WRITES[write](kraft, topic, True)  # noqa: FBT003 - as above
+
+
+def test_http_takes_an_older_version_only_on_request_and_names_it(kraft_client, topic):
+    for version in (avro(CENTS, NOTE), avro(NOTE)):
+        kraft_client.api.register_schema(f"{topic}-value", version)
+
+    with pytest.raises(Refused, match="cents"):
+        kraft_client.api.produce_record(topic, {"value": {"data": REFUND}})
+    receipt = kraft_client.api.produce_record(topic, {"value": {"data": REFUND, "schema_version": "compatible"}})
+
+    assert receipt["value"]["schema_version"] == 1
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_the_refusal_of_an_added_property_names_a_level_that_allows_it(kraft_client, topic, is_closed):
+    def schema(**fields):
+        config = pydantic.ConfigDict(extra="forbid" if is_closed else "ignore")
+        model = pydantic.create_model("Refund", __config__=config, cents=(int, ...), **fields)
+        return {"schemaType": "JSON", "schema": json.dumps(model.model_json_schema())}
+
+    subject = f"{topic}-value"
+    kraft_client.api.update_subject_config(subject, {"compatibility": "FULL"})
+    kraft_client.api.register_schema(subject, schema())
+    with pytest.raises(Refused) as refusal:
+        kraft_client.api.register_schema(subject, schema(note=(str | None, None)))
+
+    level = re.search(r"level to (\w+)", str(refusal.value))[1]
+    kraft_client.api.update_subject_config(subject, {"compatibility": level})
+    assert kraft_client.api.register_schema(subject, schema(note=(str | None, None)))["version"] == 2
