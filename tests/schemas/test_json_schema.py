@@ -51,6 +51,7 @@ def test_a_wider_schema_reads_a_narrower_one_and_not_the_other_way(wider, narrow
 
 def test_the_refusal_for_an_open_object_says_what_helps():
     [problem] = schema({"properties": {"a": TEXT}}).problems_reading(schema({"properties": {}}))
+    assert "level to FORWARD" in problem
 
 
 def test_a_fault_in_a_circle_is_not_hidden_by_an_earlier_assumption():
