@@ -38,6 +38,7 @@ import msgspec
 from msgspec import Struct
 
 from kraft_log._clock import monotonic
+from kraft_log.core import vitals
 from kraft_log.core.queues.delivery_log import JsonFormatter, application_prints_json, delivery_line, log_delivery
 from kraft_log.core.queues.handlers import (
     JobOutcome,
@@ -80,6 +81,7 @@ class HostOptions(Struct, frozen=True, kw_only=True):
     runs_relay: bool = False
     drains_relay: bool = False
     """Whether the process sends the outbox's rows before it reports that it is ready, and none afterwards."""
+    reports_vitals: bool = False
 
 
 class Message(Struct, tag=True, array_like=True):
@@ -138,11 +140,15 @@ class JobEnded(Message):
     """Whether the process has reported the delivery as failed."""
 
 
+class Vitals(Message):
+    report: vitals.Report
+
+
 class Signalled(Message):
     """The process has got one of the `STOP_SIGNALS`, and asks to be ended when its jobs have finished."""
 
 
-_AnyMessage = StartJob | InterruptJob | ReportFailure | Stopping | Ready | Unusable | JobEnded | Signalled
+_AnyMessage = StartJob | InterruptJob | ReportFailure | Stopping | Ready | Unusable | JobEnded | Vitals | Signalled
 _decode: Final = msgspec.msgpack.Decoder(_AnyMessage).decode
 
 
@@ -544,6 +550,11 @@ def _run_relay(outbox: Any, link: socket.socket, options: HostOptions) -> None:
         outbox._relay_as_main(stop, drain=False)  # noqa: SLF001 - as above
 
 
+def _send_vitals(link: socket.socket, report: vitals.Report) -> None:
+    with contextlib.suppress(OSError):  # the command has closed the socket, so this process is ending
+        link.sendall(frame_of(Vitals(report)))
+
+
 def main() -> None:
     """Serve the command. The arguments are `module:name`, the socket's descriptor, and the `HostOptions`."""
     name = sys.argv[1]
@@ -556,6 +567,8 @@ def main() -> None:
     # The socket gets its object only now, because the application may have replaced that class, as gevent does.
     with socket.socket(fileno=descriptor) as link:
         link.settimeout(None)
+        if options.reports_vitals:
+            vitals.listeners.append(lambda report: _send_vitals(link, report))
         if options.runs_relay and not isinstance(found, Unusable):
             _run_relay(found, link, options)
             return

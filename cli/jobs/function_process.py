@@ -31,8 +31,10 @@ from cli.jobs.function_host import (
     StartJob,
     Stopping,
     Unusable,
+    Vitals,
 )
 from cli.jobs.guarded_processes import GRACE_S, GuardedProcess, exit_text
+from cli.jobs.health import Part
 from cli.jobs.unreported_failures import UnreportedFailures
 from cli.jobs.worker_pool import WorkerPool
 from cli.terminal.failure import ExitCode, Failure
@@ -69,6 +71,7 @@ class Call(NamedTuple):
     options: HostOptions
     jobs_max: int | None
     """After how many jobs a process is replaced."""
+    part: Part
 
     def __str__(self) -> str:
         if self.options.runs_relay:
@@ -110,6 +113,7 @@ def _replace_processes(
     while not pool.stop.wait(pause_s):
         process = FunctionProcess(pool, call, failures)
         is_ready = process.wait_until_ready()
+        pool.health.note_crash(call.part, has_crashed=not is_ready)
         if is_ready and _prepare_queue(pool, call, process):
             has_been_ready = True
             ready_s = time.monotonic()
@@ -207,7 +211,7 @@ class FunctionProcess:
         self._has_exited = threading.Event()
         self._is_over = threading.Event()
         self._link, other_end = socket.socketpair()
-        self._outbox = _Outbox(self._link)
+        self._sender = _MessageSender(self._link)
         with other_end:
             options = msgspec.json.encode(call.options).decode()
             descriptor = other_end.fileno()
@@ -244,7 +248,7 @@ class FunctionProcess:
         if is_ending:
             on_end(GIVE_BACK)
         else:
-            self._outbox.add(StartJob(number, job))
+            self._sender.add(StartJob(number, job))
         if number + 1 == self._call.jobs_max:
             self._retire(is_worn_out=True)
         return lambda: self._interrupt(number, job)
@@ -252,7 +256,7 @@ class FunctionProcess:
     def flush(self) -> None:
         """Send the prepared jobs and other messages."""
         try:
-            self._outbox.flush()
+            self._sender.flush()
         except RuntimeError as error:  # no thread can send the rest, for which the process would wait for ever
             self._pool.fail(error)
             with contextlib.suppress(OSError):
@@ -282,7 +286,7 @@ class FunctionProcess:
         return self._process.run.pid
 
     def _announce_stop(self) -> None:
-        self._outbox.add(Stopping())
+        self._sender.add(Stopping())
         self.flush()
 
     def _report(self, failure: ReportFailure) -> bool:
@@ -290,7 +294,7 @@ class FunctionProcess:
         with self._lock:
             if self._is_ending or self._stuck_numbers:
                 return False
-            self._outbox.add(failure)
+            self._sender.add(failure)
         self.flush()
         return True
 
@@ -305,7 +309,7 @@ class FunctionProcess:
     def _interrupt(self, number: int, job: Job) -> None:
         if number not in self._jobs:
             return
-        self._outbox.add(InterruptJob(number, job.has_lock, job.is_overdue, job.is_cancelled))
+        self._sender.add(InterruptJob(number, job.has_lock, job.is_overdue, job.is_cancelled))
         self.flush()
         if job.is_overdue:
             timer = threading.Timer(GRACE_S, self._on_stuck, (number, job))
@@ -398,11 +402,13 @@ class FunctionProcess:
             self.has_reported.set()
         elif isinstance(message, Unusable):
             self.crash = message
+        elif isinstance(message, Vitals):
+            self._pool.health.note(self._call.part, message.report)
         elif isinstance(message, Signalled):
             self._retire()
 
 
-class _Outbox:
+class _MessageSender:
     """Sends messages in their order without blocking the caller, because a process that hangs does not read them."""
 
     def __init__(self, link: socket.socket) -> None:

@@ -1,8 +1,10 @@
 """`kraft work`: run a task, a Python function or a command for each record of a queue."""
 
+import contextlib
 import math
 import os
 import shutil
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -18,13 +20,17 @@ from cli.jobs.command_handler import CommandHandler
 from cli.jobs.first_process import fork_if_first_process
 from cli.jobs.function_host import HostOptions
 from cli.jobs.function_process import Call, keep_process
+from cli.jobs.health import Part
 from cli.jobs.worker_pool import WorkerPool
-from cli.jobs.worker_sessions import access_of
+from cli.jobs.worker_sessions import ClusterAccess, WorkerSession, access_of
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, KraftCommand, command, current, seconds
+from kraft_log.core import vitals
 from kraft_log.core.access.addresses import exact_address_text
 from kraft_log.core.access.settings import Settings
 from kraft_log.core.queues.worker import WorkOrder
+from kraft_log.core.requests.session import CALLS
+from kraft_log.core.runtimes.blocking_runtime import run
 
 SLOTS_MAX: Final = 256
 PROCESSES_MAX: Final = 256
@@ -117,6 +123,12 @@ class _WorkCommand(KraftCommand):
     is_flag=True,
     help="With --tasks or --call, a job is done if its function returns, even after the time limit.",
 )
+@click.option(
+    "--http",
+    "http_address",
+    metavar="ADDRESS",
+    help="Serve /healthz and /metrics at HOST:PORT, at :PORT on all addresses, or at PORT on 127.0.0.1.",
+)
 def work(
     *,
     topics: tuple[str, ...],
@@ -132,6 +144,7 @@ def work(
     processes_count: int | None,
     jobs_max: int | None,
     accept_late: bool,
+    http_address: str | None,
 ) -> None:
     """Run a queue's worker: a task, a function or a command for each job. Each job goes to one worker of the group.
 
@@ -207,6 +220,7 @@ def work(
         raise click.UsageError("--accept-late needs --time-limit, and --tasks or --call. A command ends at its limit.")
     if arguments and shutil.which(arguments[0]) is None:
         raise Failure(f"{arguments[0]}: there is no such command, or it is not executable", ExitCode.NOT_FOUND)
+    address = None if http_address is None else _health_address(http_address)
     fork_if_first_process()
     client = HttpClient.of(invocation)
     add_nodes(invocation, client, brokers := list_brokers(client))
@@ -225,14 +239,52 @@ def work(
         group=group_id,
     )
     tasks: list[partial[None]] = []
+    worker = Part("worker", function or group_id)
+    if has_jobs:
+        pool.health.add(worker, has_database=False)
     if function is not None:
-        tasks += [partial(keep_process, pool, Call(function, environment, options, jobs_max))] * (processes_count or 1)
+        call = Call(function, environment, options, jobs_max, worker)
+        tasks += [partial(keep_process, pool, call)] * (processes_count or 1)
     elif has_jobs:
         tasks.append(partial(pool.work, CommandHandler(pool, arguments)))
     if outbox is not None:
-        relay_options = structs.replace(options, runs_tasks=False, runs_relay=True, drains_relay=drain)
-        tasks.append(partial(keep_process, pool, Call(outbox, environment, relay_options, None)))
-    pool.run(tasks)
+        relay_options = structs.replace(
+            options, runs_tasks=False, runs_relay=True, drains_relay=drain, reports_vitals=address is not None
+        )
+        pool.health.add(relay := Part("relay", outbox), has_database=True)
+        tasks.append(partial(keep_process, pool, Call(outbox, environment, relay_options, None, relay)))
+    with _watched(pool, access, address, worker if has_jobs else None):
+        pool.run(tasks)
+
+
+def _health_address(text: str) -> tuple[str, int]:
+    """Parse `PORT`, which means 127.0.0.1, `HOST:PORT`, or `:PORT` for all addresses."""
+    host, colon, port = text.rpartition(":")
+    if not (port.isascii() and port.isdecimal() and len(port) <= 5 and int(port) <= 65535) or "/" in host:
+        raise click.UsageError(f"--http {text}: expected PORT, HOST:PORT or :PORT, such as 127.0.0.1:9100.")
+    return host.strip("[]") if colon else "127.0.0.1", int(port)
+
+
+@contextlib.contextmanager
+def _watched(
+    pool: WorkerPool, access: ClusterAccess, address: tuple[str, int] | None, worker: Part | None
+) -> Iterator[None]:
+    """Serve the pool's health at the address, if there is one. The worker's requests are those of this process."""
+    if address is None:
+        yield
+        return
+    from cli.jobs.health_server import serving  # noqa: PLC0415 - slow to import
+
+    session = WorkerSession(access)
+    if worker is not None:
+        vitals.listeners.append(partial(pool.health.note, worker))
+
+    def ask_cluster() -> None:
+        run(session.ask(CALLS.list_clusters(), timeout_s=vitals.PROBE_INTERVAL_S))
+
+    with serving(pool.health, address) as port, vitals.probing(None, ask_cluster):
+        pool.notices.print(f"serving /healthz and /metrics at port {port}")
+        yield
 
 
 def _function_environment(invocation: Invocation, settings: Settings) -> dict[bytes, bytes]:

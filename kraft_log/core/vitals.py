@@ -3,9 +3,16 @@
 A process of that command runs one worker, relay or inbox, so the facts need no owner. Any thread may note them.
 """
 
-from typing import Final
+import contextlib
+import math
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from contextvars import copy_context
+from typing import Final, NamedTuple
 
 from kraft_log._clock import monotonic
+
+PROBE_INTERVAL_S: Final = 5.0
 
 reached_s: Final[dict[str, float]] = {}
 """The monotonic time of the last success at the `cluster` and at the `database`."""
@@ -27,3 +34,50 @@ def note_problem(name: str, text: str | None) -> None:
         problems.pop(name, None)
     else:
         problems[name] = text
+
+
+class Report(NamedTuple):
+    """A copy of a process's facts. Monotonic times mean the same in all processes of a machine."""
+
+    reached_s: dict[str, float]
+    problems: dict[str, str]
+    figures: dict[str, float]
+    """The values of the process's own metrics by their names. It is empty if the last probe has failed."""
+
+
+listeners: Final[list[Callable[[Report], object]]] = []
+"""Who gets a report after each probe. Without a listener, nothing is probed."""
+
+
+@contextlib.contextmanager
+def probing(
+    read_figures: Callable[[], Mapping[str, float]] | None, ask_cluster: Callable[[], object]
+) -> Iterator[None]:
+    """During the block, read the figures from the database every few seconds, and ask the cluster if nobody else has.
+
+    An idle relay makes no request, so it would not notice that it is cut off. Errors of both functions are ignored,
+    because the times of the last successes show them.
+    """
+    has_ended = threading.Event()
+
+    def probe() -> None:
+        while not has_ended.is_set():
+            figures: Mapping[str, float] = {}
+            if read_figures is not None:
+                with contextlib.suppress(Exception):
+                    figures = read_figures()
+                    note_database()
+            if monotonic() > reached_s.get("cluster", -math.inf) + PROBE_INTERVAL_S:
+                with contextlib.suppress(Exception):
+                    ask_cluster()
+            for listener in listeners:
+                listener(Report(reached_s.copy(), problems.copy(), dict(figures)))
+            has_ended.wait(PROBE_INTERVAL_S)
+
+    if listeners:
+        # The context names the event loop of an async engine.
+        threading.Thread(target=copy_context().run, args=(probe,), name="kraft-probe", daemon=True).start()
+    try:
+        yield
+    finally:
+        has_ended.set()

@@ -278,3 +278,24 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} dead letters wait: see `kraft group retry {{ $labels.sharegroup }} --dry-run`"
+
+      # ---- Workers, relays and inboxes, if Prometheus scrapes `kraft work --http`
+
+      - alert: KraftWorkerUnhealthy
+        expr: kraft_work_healthy == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "kraft work at {{ $labels.instance }} is unhealthy: its /healthz says why"
+      - alert: KraftOutboxRowOld
+        expr: max by (job, namespace, name) (kraft_work_outbox_oldest_age_seconds) > 300
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A row of the outbox {{ $labels.name }} has waited for {{ $value | humanizeDuration }}"
+      - alert: KraftInboxRecordParked
+        expr: max by (job, namespace, name) (kraft_work_inbox_oldest_age_seconds) > 900
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A record of the inbox {{ $labels.name }} has been parked for {{ $value | humanizeDuration }}"

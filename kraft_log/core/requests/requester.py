@@ -41,6 +41,7 @@ from kraft_log.core.protocol.routes import Routes
 from kraft_log.core.requests.cluster_check import HEADER, NO_CLUSTER, UNKNOWN, QuestionThrottledError, is_misdirected
 from kraft_log.core.requests.first_contact import Race, may_race
 from kraft_log.core.runtimes.runtime import Address, Attempt, jitter_s
+from kraft_log.core.vitals import note_cluster
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused
 
 if TYPE_CHECKING:
@@ -172,6 +173,7 @@ class Requester(Generic[S]):
             else:
                 if is_success(call, answer):
                     self.has_connected = True
+                    note_cluster()
                     return answer
                 passes_in_s = self._passes_in_s(server, answer, began_s, refusal_pause)
                 following = attempts.on_refusal(answer, monotonic(), jitter_s(), passes_in_s)

@@ -16,6 +16,7 @@ from api.http.metrics import scrape as scraping
 from api.http.metrics.exposition import Family, labels_of
 from broker.groups.lag import watch
 from broker.replication import replica_role
+from cli.jobs.health import METRICS as WORKER_METRICS
 from runtime.tls.expiry import Lifetime
 from tests.api.http.harness.queues import HttpQueue
 from tests.api.http.harness.real_groups import group_cluster
@@ -265,6 +266,7 @@ async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
     }  # no group is stuck
     served |= {f"{REQUESTS}_totaltimems", f"{REQUESTS}_errors_total"}  # no Kafka client has asked
     served |= {"kraft_store_checkpoint_age_seconds", "kraft_store_checkpoint_interval_seconds"}  # there is no store
+    served |= set(WORKER_METRICS)
     for name in ("dashboard.json", "alerts.yml"):
         asked = set(re.findall(r"(?<![\w:])(?:kafka|kraft|process)_\w+", (DOCS / name).read_text()))
         assert asked - served == set(), name
