@@ -11,7 +11,7 @@ from broker.clock import Clock
 from broker.groups.share.state import ENDINGS_WITHOUT_LETTER, NOT_REPLAYED, Ending
 from broker.shares.admin.job_actions import cancel_refusal
 from broker.shares.admin.job_reports import CANCELLED_NOTE, report_ending, report_job
-from broker.shares.admin.letter_review import JobReader
+from broker.shares.admin.letter_review import JobReader, has_expired
 from broker.shares.calls import CancelRef, FindRef, JobReport, RefReport
 from broker.shares.queue import Queue
 from kraft_log.core.queues.ref_texts import value_digest
@@ -75,7 +75,7 @@ def _report(queue: Queue, call: FindRef, record: tuple[int, bytes] | None, now_m
 
 def _without_record(queue: Queue, offset: int) -> JobReport:
     """Return `gone`, or `unknown` if a copy of the job may have been resent."""
-    if (ended := report_ending(queue, offset)).state == "unknown":
+    if has_expired(queue, offset) and (ended := report_ending(queue, offset)).state == "unknown":
         return ended
     return JobReport(queue.partition, offset, "gone", note="its record has been deleted")
 

@@ -97,7 +97,9 @@ class Canceller(HttpWorker):
             return
         if self.rng.random() < 0.2:
             report = await self._call(calls.CancelRef(GROUP, partition, offset, OTHER_DIGEST))
-            if report is not None and report.job.state != "gone":
+            # Without the record, the leader can't compare the digest, and the job may have been resent.
+            is_deleted = offset < self.cluster.checkers(*key).deleted_to
+            if report is not None and report.job.state not in (("gone", "unknown") if is_deleted else ("gone",)):
                 raise ViolationError("Q2", f"the reference of another record has found {report}")
             return
         before = await self._call(calls.FindRef(GROUP, partition, offset, digest))

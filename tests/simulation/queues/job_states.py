@@ -203,7 +203,7 @@ class Operator(LetterReader, Canceller):
         if process is None or not process.is_ready:
             return
         coordinator = process.node.shares.coordinator
-        distance = self.rng.randint(-10, 5)
+        distance = self.rng.choice([-40, *range(-5, 6)])
 
         async def seek() -> None:
             with suppress(RefusedError, OutcomeUnknownError):
@@ -244,7 +244,7 @@ class JobStatesCourse(QueueCourse):
             stack.enter_context(patch.object(ShareCoordinator, "check_unused"))
             if self._cluster.seed % 2:
                 stack.enter_context(patch.object(endings, "ENDINGS_MAX", 6))
-                stack.enter_context(patch.object(cancels, "REMEMBERED_MAX", 3))
+                stack.enter_context(patch.object(cancels, "REMEMBERED_MAX", 1))
             await super().run()
 
     async def _finish_jobs(self) -> None:

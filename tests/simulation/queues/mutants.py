@@ -221,7 +221,7 @@ def retries_forget_cancels() -> Iterator[None]:
 
 @mutant("a resent job counts as gone", "Q11", kind=RESENT_JOBS)
 def resent_jobs_are_gone() -> Iterator[None]:
-    with patch.object(letter_review, "_has_expired", lambda *_: False):
+    with patch.object(letter_review, "has_expired", lambda *_: False):
         yield
 
 
