@@ -7,6 +7,7 @@ A queue is a topic, a task is a JSON record, and `run_after` makes a schedule. T
 
 import dataclasses
 import datetime as dt
+import functools
 import inspect
 import json
 import sys
@@ -29,8 +30,10 @@ from django.utils import timezone
 from kraft_log._django_modules import declares_tasks
 from kraft_log.client import Client
 from kraft_log.core.access.secret import with_hidden_login
+from kraft_log.core.databases.access import database_of
 from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.outbox.rows import JobQueue, NewRow, row_id_of
+from kraft_log.core.outbox.store import Store
 from kraft_log.core.queues.adoption import FirstJobs
 from kraft_log.core.queues.finished_jobs import resolve_delete_finished, settings_for
 from kraft_log.core.runtimes.blocking_runtime import run
@@ -139,7 +142,13 @@ class KraftBackend(BaseTaskBackend):
         """The outbox in the database of the option `outbox`, with this backend's client."""
         if self._outbox_alias is None:
             raise ImproperlyConfigured(f'TASKS[{self.alias!r}] has no option "outbox".')
-        return Outbox(connections[self._outbox_alias], client=self.client)
+        outbox = Outbox(connections[self._outbox_alias], client=self.client)
+        outbox._store = self._outbox_store  # noqa: SLF001 - so that it does not look for its tables again
+        return outbox
+
+    @functools.cached_property
+    def _outbox_store(self) -> Store:
+        return Store.of(database_of(connections[self._outbox_alias]))
 
     def enqueue(self, task: Task, args: Any, kwargs: dict[str, Any]) -> EnqueuedResult:
         """Store a call of the task, and return when all in-sync replicas have it, or when the outbox has its row.
@@ -169,7 +178,8 @@ class KraftBackend(BaseTaskBackend):
             ref = self._store(topic, value, result.id, due)
         else:
             queue = JobQueue(Declaration(self.group or "", [topic], None, {}, delete_finished=self.delete_finished))
-            ref = NewRow(result.id, topic, Message(value), at=due, queue=queue).insert(connections[self._outbox_alias])
+            row = NewRow(result.id, topic, Message(value), at=due, queue=queue)
+            ref = row.insert(connections[self._outbox_alias], self._outbox_store.place)
         given = {field.name: getattr(result, field.name) for field in dataclasses.fields(result) if field.init}
         enqueued = EnqueuedResult(**given, ref=ref)
         task_enqueued.send(type(self), task_result=enqueued)

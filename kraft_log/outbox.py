@@ -14,24 +14,30 @@ It works with SQLAlchemy and Django, on PostgreSQL and SQLite.
 from __future__ import annotations
 
 import contextlib
+import datetime as dt
 import functools
 import os
 import threading
 import time
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
 
-from msgspec import Struct, structs
+from msgspec import Struct, json, structs
 
 from kraft_log._clock import monotonic
 from kraft_log._durations import in_seconds
 from kraft_log.client import Client
 from kraft_log.core.access import redirection
+from kraft_log.core.databases import tables
+from kraft_log.core.databases.access import call_as_main, database_of, link_of, with_blocking
+from kraft_log.core.databases.database import Joined, Link, in_thread
+from kraft_log.core.databases.dialects import check_dialect
 from kraft_log.core.hidden_locals import methods_hide_locals
-from kraft_log.core.outbox import tables
-from kraft_log.core.outbox.databases import call_as_main, database_of, in_thread
+from kraft_log.core.outbox.eager_jobs import eager_status
+from kraft_log.core.outbox.inspection import missing_names, unread_tables
 from kraft_log.core.outbox.relay import Relay
 from kraft_log.core.outbox.rows import NewRow, Schema, row_id_of
 from kraft_log.core.outbox.store import Failure, Found, Store
+from kraft_log.core.outbox.tables import TABLES
 from kraft_log.core.queues.handlers import enable_log
 from kraft_log.core.tracing import unsampled
 from kraft_log.errors import Unavailable
@@ -39,14 +45,15 @@ from kraft_log.records import CancelOutcome, JobStatus, Message, check_write_sch
 from kraft_log.tasks import _default_client
 
 if TYPE_CHECKING:
-    import datetime as dt
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     import sqlalchemy
 
     from kraft_log.core.queues.worker import Stop
 
-__all__ = ["FailedRow", "Outbox", "OutboxStatus", "add_tables", "tables_sql"]
+__all__ = ["FailedRow", "Outbox", "OutboxStatus", "WaitingRow", "add_tables", "tables_sql"]
+
+T = TypeVar("T")
 
 _POLL_S: Final = 0.02
 _STATES: Final = {
@@ -90,11 +97,15 @@ class Outbox:
         if client is not None and not isinstance(client, Client):
             raise TypeError(f"client must be a kraft_log.Client, also for async code, not {type(client).__name__}")
         self._database = database_of(database)
-        self._store = Store(self._database)
+        self._store = Store.of(self._database)
         self._given_client = client
 
     def create_tables(self) -> None:
-        """Create the outbox's tables unless they exist. With migrations, use `add_tables` or `tables_sql` instead."""
+        """Create the outbox's tables, or upgrade those of an earlier release. A migration uses `tables_sql`.
+
+        If nothing is missing, this takes no lock and needs no ownership. An upgrade waits for up to a minute for the
+        open transactions that have sent a row.
+        """
         self._store.create_tables()
 
     async def acreate_tables(self) -> None:
@@ -119,13 +130,16 @@ class Outbox:
         `tx` is a session or connection of SQLAlchemy, or `django.db.connection`. The value, key and headers are
         converted as in `Client.send`. The record also gets the row's id as the header `__outbox.id`.
 
+        The row goes into this outbox's table, whatever the `search_path` of `tx`. Raises ValueError if `tx` is in
+        another database, and RuntimeError if the row would survive its rollback. A session is not flushed.
+
         With `delay_s` or `at`, the row waits in the table until then, and later rows of its key overtake it.
 
         `schema` is True or the name of a subject, as in `Client.send`. The value is encoded when the relay sends it.
         The default `schema_version` is the latest at that time.
         """
         row = _new_row(topic, Message(value, key, headers), delay_s, at, schema, schema_version)
-        row.insert(tx)
+        row.insert(tx, self._store.place)
         return row.id
 
     async def asend(
@@ -143,22 +157,25 @@ class Outbox:
     ) -> str:
         """Do the same as `send`."""
         row = _new_row(topic, Message(value, key, headers), delay_s, at, schema, schema_version)
-        await row.ainsert(tx)
+        await row.ainsert(tx, self._store.place)
         return row.id
 
     def relay(self, *, stop: Stop | None = None, drain: bool = False, poll_s: float | dt.timedelta = _POLL_S) -> int:
         """Write the committed rows to the cluster until `stop` is set, and return their number.
 
-        Any number of relays may run, and each looks for new rows every `poll_s`. A relay waits out any outage of the
-        database or the cluster. With `drain` it raises their errors instead, and returns when no row is left to send.
+        Any number of relays may run. On PostgreSQL each has one connection outside the pool, and a commit wakes it. On
+        SQLite and behind PgBouncer, it looks for new rows every `poll_s`. A relay waits out any outage of the database
+        or the cluster. With `drain` it raises their errors instead, and returns when no row is left to send.
         """
         seconds = in_seconds(poll_s)
         if not seconds > 0:
             raise ValueError(f"poll_s must be above 0, not {poll_s!r}")
+        self._database.prepare_loop()  # first, because Django's settings may set up logging and tracing
         enable_log()
-        relay = Relay(self._store, self._client._parts.lasting_session())
+        session = self._client._parts.lasting_session()
+        relay = Relay(self._store.place, session, stop or threading.Event(), drain=drain, poll_s=seconds)
         with unsampled():
-            relay.run(stop or threading.Event(), drain=drain, poll_s=seconds)
+            relay.run()
         return relay.written_count
 
     async def arelay(self, *, drain: bool = False, poll_s: float | dt.timedelta = _POLL_S) -> int:
@@ -178,61 +195,79 @@ class Outbox:
             with contextlib.suppress(Exception):
                 await running
 
-    def state(self, ref: str) -> JobStatus:
+    def state(self, ref: str, *, tx: object = None) -> JobStatus:
         """Return the state of a job that was enqueued with `using(outbox=tx)`, as `Queue.state` does for other jobs.
 
         The reference works from the commit until a week after the relay has sent the job. Otherwise, and for a row that
         is in doubt, the state is `unknown`. The job of a refused row is `waiting`, and has that row's error.
+
+        Inside a transaction of SQLAlchemy, pass it as `tx`. The call then also sees that transaction's own rows.
         """
-        found = self._store.find(_row_id(ref))
-        if found.ref is not None:
-            return self._client.job_state(_queue_of(found), found.ref)
-        return structs.replace(_STATES[found.status], error=found.error)
+        return self._state_of(self._store_in(tx).find(_row_id(ref)))
 
-    async def astate(self, ref: str) -> JobStatus:
+    async def astate(self, ref: str, *, tx: object = None) -> JobStatus:
         """Do the same as `state`."""
-        return await in_thread(self._database, lambda: self.state(ref))
+        found = await self._await_store(tx, lambda store: store.find(_row_id(ref)))
+        return await in_thread(self._database, lambda: self._state_of(found))
 
-    def cancel(self, ref: str) -> CancelOutcome:
+    def cancel(self, ref: str, *, tx: object = None) -> CancelOutcome:
         """Cancel a job that was enqueued with `using(outbox=tx)`, as `Queue.cancel` does for other jobs.
 
-        This commits by itself, so call it outside your transactions. If a relay is sending the job, the call waits for
-        that, and raises `Unavailable` after the client's `timeout_s`.
+        On PostgreSQL this commits by itself, also during your transaction. If a relay is sending the job, the call
+        waits for that, and raises `Unavailable` after the client's `timeout_s`.
+
+        SQLite has one writer at a time, so there the call joins Django's `atomic`, or the transaction `tx` of
+        SQLAlchemy. A rollback then undoes the cancel of a row, and `Unavailable` is raised without a wait.
         """
         row_id = _row_id(ref)
+        if self._database.dialect == "sqlite" and (link := self._callers_link(tx)) is not None:
+            return self._outcome_of(self._remove_in(link, row_id))
         began_s = monotonic()
-        while (found := self._store.find(row_id)).ref is None:
-            if found.status in _CANCEL_OUTCOMES:
-                return _CANCEL_OUTCOMES[found.status]
+        while (found := self._store.find(row_id)).ref is None and found.status not in _CANCEL_OUTCOMES:
             if found.status != "claimed":
                 self._store.cancel(row_id)  # a relay may be faster, which the next look shows
             elif monotonic() < began_s + self._client._parts.session.timeout_s:
                 time.sleep(_POLL_S)
             else:
-                raise Unavailable(
-                    "the job was not cancelled, because its batch is still open: check the relay, and retry"
-                )
-        return self._client.cancel_job(_queue_of(found), found.ref)
+                break
+        return self._outcome_of(found)
 
-    async def acancel(self, ref: str) -> CancelOutcome:
+    async def acancel(self, ref: str, *, tx: object = None) -> CancelOutcome:
         """Do the same as `cancel`."""
-        return await in_thread(self._database, lambda: self.cancel(ref))
+        if tx is None or self._database.dialect != "sqlite":
+            return await in_thread(self._database, lambda: self.cancel(ref))
+        found = await with_blocking(
+            tx, lambda blocking: self._remove_in(link_of(blocking, self._database), _row_id(ref))
+        )
+        return await in_thread(self._database, lambda: self._outcome_of(found))
 
     def status(self) -> OutboxStatus:
         """Count the rows in the table, for monitoring."""
         rows = self._store.counts()
+        unread = unread_tables(self._store)
+        ages_ms = [*(age_ms for _, _, age_ms in rows), *(table.oldest_age_ms for table in unread)]
         counts = {status: count for status, count, _ in rows}
         return OutboxStatus(
             waiting_count=counts.get("waiting", 0) + counts.get("claimed", 0),
             delayed_count=counts.get("delayed", 0),
             failed_count=counts.get("refused", 0) + counts.get("in_doubt", 0),
             blocked_count=counts.get("blocked", 0),
-            oldest_age_s=max([0, *(age_ms for _, _, age_ms in rows)]) / 1000,
+            oldest_age_s=max([0, *ages_ms]) / 1000,
+            unread_counts={table.name: table.rows_count for table in unread},
+            needs_upgrade=bool(missing_names(self._store)),
         )
 
     async def astatus(self) -> OutboxStatus:
         """Do the same as `status`."""
         return await in_thread(self._database, self.status)
+
+    def waiting_rows(self, limit: int = 100, *, tx: object = None) -> list[WaitingRow]:
+        """Return the first rows that are neither sent nor failed, for a test. With `tx`, its own rows count too."""
+        return _waiting_rows(self._store_in(tx), limit)
+
+    async def awaiting_rows(self, limit: int = 100, *, tx: object = None) -> list[WaitingRow]:
+        """Do the same as `waiting_rows`."""
+        return await self._await_store(tx, lambda store: _waiting_rows(store, limit))
 
     def failed_rows(self, limit: int = 100) -> list[FailedRow]:
         """Return the oldest rows that wait for `retry` or `drop`."""
@@ -264,6 +299,40 @@ class Outbox:
         """Do the same as `drop`."""
         return await in_thread(self._database, lambda: self.drop(rows))
 
+    def _callers_link(self, tx: object) -> Link | None:
+        return self._database.callers_link() if tx is None else link_of(tx, self._database)
+
+    def _joined(self, link: Link) -> Store:
+        self._store.place.prefix_for(link)  # it refuses another database
+        return Store(self._store.place, Joined(link))
+
+    def _store_in(self, tx: object) -> Store:
+        return self._store if tx is None else self._joined(link_of(tx, self._database))
+
+    async def _await_store(self, tx: object, function: Callable[[Store], T]) -> T:
+        if tx is None:
+            return await in_thread(self._database, lambda: function(self._store))
+        return await with_blocking(tx, lambda blocking: function(self._store_in(blocking)))
+
+    def _remove_in(self, link: Link, row_id: str) -> Found:
+        """Cancel a row in the application's transaction on SQLite, which can wait for the lock only before it reads."""
+        store = self._joined(link)
+        if eager_status(row_id) is None:
+            store.cancel(row_id)
+        return store.find(row_id)
+
+    def _state_of(self, found: Found) -> JobStatus:
+        if found.ref is not None:
+            return self._client.job_state(_queue_of(found), found.ref)
+        return structs.replace(_STATES[found.status], error=found.error)
+
+    def _outcome_of(self, found: Found) -> CancelOutcome:
+        if found.ref is not None:
+            return self._client.cancel_job(_queue_of(found), found.ref)
+        if found.status not in _CANCEL_OUTCOMES:
+            raise Unavailable("the job was not cancelled, because its batch is still open: check the relay, and retry")
+        return _CANCEL_OUTCOMES[found.status]
+
     def _relay_as_main(self, stop: Stop, *, drain: bool) -> None:
         """Run the relay in the process that `kraft work` has started for it."""
         call_as_main(self._database, lambda: self.relay(stop=stop, drain=drain))
@@ -286,7 +355,30 @@ class OutboxStatus(Struct, frozen=True, kw_only=True):
     blocked_count: int
     """The rows behind a failed row of their key."""
     oldest_age_s: float
-    """The seconds since the oldest row was inserted or became due, or 0. Failed and blocked rows count too."""
+    """The seconds since the oldest row was inserted or became due, or 0. Failed, blocked and unread rows count too."""
+    unread_counts: dict[str, int] = {}
+    """The due rows in other outboxes' tables that no relay reads, such as `{"bakery.kraft_outbox": 3}`.
+
+    These are the tables in other schemas, and in Django's other databases, whose names begin with `ALIAS:`.
+    """
+    needs_upgrade: bool = False
+    """Whether a table, an index or the trigger is missing. Rows still leave once, but a key's order may be wrong."""
+
+
+class WaitingRow(Struct, frozen=True):
+    """A row that a relay has yet to send."""
+
+    id: str
+    topic: str
+    key: bytes | None
+    value: bytes | None
+    headers: dict[str, bytes | None]
+    at: dt.datetime | None
+    """The end of the row's delay, until a relay has found it due."""
+
+    def json(self) -> Any:
+        """Return the value, parsed as JSON. That of a job has its `task`, `args` and `kwargs`."""
+        return None if self.value is None else json.decode(self.value)
 
 
 class FailedRow(Struct, frozen=True):
@@ -301,13 +393,30 @@ class FailedRow(Struct, frozen=True):
 
 
 def tables_sql(dialect: Literal["postgresql", "sqlite"]) -> str:
-    """Return the SQL that creates the outbox's tables, for a migration."""
-    return "".join(f"{statement};\n" for statement in tables.create_statements(tables.check_dialect(dialect)))
+    """Return the SQL that creates the outbox's tables or upgrades those of an earlier release, for a migration.
+
+    It can be repeated. Each statement ends with a semicolon, and contains no other.
+    """
+    return "".join(f"{statement};\n" for statement in tables.create_statements(TABLES, check_dialect(dialect)))
 
 
 def add_tables(metadata: sqlalchemy.MetaData) -> None:
-    """Define the outbox's tables in SQLAlchemy's metadata, so that `create_all` and Alembic create them."""
-    tables.add_to_metadata(metadata)
+    """Define the outbox's tables in SQLAlchemy's metadata, so that `create_all` creates them with their trigger.
+
+    Alembic's autogenerate misses the trigger, so end its migration with `op.execute` for `tables_sql`.
+    """
+    tables.add_to_metadata(TABLES, metadata)
+
+
+def _waiting_rows(store: Store, limit: int) -> list[WaitingRow]:
+    return [
+        WaitingRow(row.id, row.topic, row.key, row.value, dict(row.details.headers), _time_of(due_ms))
+        for row, due_ms in store.waiting_rows(limit)
+    ]
+
+
+def _time_of(time_ms: int | None) -> dt.datetime | None:
+    return None if time_ms is None else dt.datetime.fromtimestamp(0, dt.UTC) + dt.timedelta(milliseconds=time_ms)
 
 
 def _new_row(  # noqa: PLR0917 - the arguments of `send`, in their order

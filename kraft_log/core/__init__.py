@@ -6,7 +6,7 @@ A call of a client begins in the folder of its feature:
 - `batch.py`: `atomic`, which can both write records and commit a consumer's offsets.
 - `queues/`: `declare_queue` and `work`.
 - `tasks/`: Python functions as the jobs of a queue.
-- `outbox/`: rows in the application's database, and their relay.
+- `outbox/`: rows in the application's database, and their relay. `databases/` runs its statements.
 
 All features reach the cluster through these folders:
 - `access/` finds the cluster and logs in. Nodes share its reader of properties files.

@@ -27,7 +27,7 @@ C = TypeVar("C", bound=type)
 Owner: TypeAlias = Literal["application", "kraft", "transport"]
 """On whose behalf a frame runs. A `transport` is a part of Kraft that never calls the application."""
 
-_TRANSPORTS: Final = ("kraft_log.core.runtimes.", "kraft_log.core.outbox.")
+_TRANSPORTS: Final = ("kraft_log.core.runtimes.", "kraft_log.core.outbox.", "kraft_log.core.databases.")
 """Every frame below one of theirs is hidden, because tools for tracing put their own frames into these libraries."""
 _LIBRARIES: Final = sys.stdlib_module_names | {
     *("aiohappyeyeballs", "aiohttp", "aiosqlite", "asgiref", "asyncpg", "django", "greenlet", "kombu", "msgspec"),

@@ -99,7 +99,13 @@ def unsampled() -> Iterator[None]:
             from opentelemetry import context  # noqa: PLC0415 - no dependency
 
             stack.callback(context.detach, context.attach(w3c_propagator().extract({TRACE_PARENT: f"00-{parent}-00"})))
+            # A sampler may ignore the parent. OpenTelemetry's instrumentations of libraries obey this key.
+            if key := getattr(context, "_SUPPRESS_INSTRUMENTATION_KEY", None):
+                stack.callback(context.detach, context.attach(context.set_value(key, value=True)))
         if sentry := active_sentry():
             stack.enter_context(sentry.isolation_scope())
             continue_in_sentry(sentry, {SENTRY_TRACE: f"{parent}-0", SENTRY_ORG_ID: _own_org_id(sentry) or ""})
+            # Version 3 asks the application's sampler about each span that has no parent in this process.
+            if dropped_span := getattr(sys.modules.get("sentry_sdk.traces"), "NoOpSpan", None):
+                stack.enter_context(dropped_span(scope=sentry.get_current_scope()))
         yield

@@ -21,8 +21,13 @@ from typing import TYPE_CHECKING, Final, Literal
 import msgspec
 
 from kraft_log._clock import monotonic
-from kraft_log.core.outbox.databases import BlockingUseError
-from kraft_log.core.outbox.store import FIRST_SEQUENCE, Batch, Choice, Failure, Overview, Store
+from kraft_log.core.databases.database import BlockingUseError
+from kraft_log.core.databases.own_connection import OwnConnection
+from kraft_log.core.outbox.bell import Bell
+from kraft_log.core.outbox.inspection import KEEPALIVE_MS, LOCKING_PROBLEM, missing_names, unread_tables
+from kraft_log.core.outbox.paused_topics import PausedTopics
+from kraft_log.core.outbox.store import SETTINGS, Batch, Choice, Failure, Overview, Store
+from kraft_log.core.outbox.tables import FIRST_SEQUENCE, TRIGGER
 from kraft_log.core.protocol.error_codes import MIRROR_STATE, STALE_SEQUENCE, TOPIC_NOT_FOUND
 from kraft_log.core.queues.adoption import START, FirstJobs, is_denial
 from kraft_log.core.queues.finished_jobs import settings_for
@@ -31,12 +36,13 @@ from kraft_log.core.queues.ref_texts import written_ref
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.core.tasks.task_declaration import declare_tasks
-from kraft_log.errors import Refused
+from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from kraft_log.api_types import AtomicBatchRequestEntry, AtomicBatchResponse
+    from kraft_log.core.databases.places import Place
     from kraft_log.core.queues.worker import Stop
     from kraft_log.core.requests.session import Session
 
@@ -44,8 +50,10 @@ log: Final = logging.getLogger("kraft_log")
 
 TAKEOVER_MS: Final = 5000
 """For how long a batch is left to the relay that has claimed it."""
-KEEPALIVE_MS: Final = 3_600_000
-"""How often an idle outbox sends an empty batch, so that the cluster keeps its writer."""
+LOOK_S: Final = 1.0
+"""How often a relay looks at the tables while it sleeps with a bell, or goes from batch to batch."""
+STANDBY_S: Final = 2.0
+"""How often a relay looks while another one sleeps with the bell."""
 TRUSTED_S: Final = 10.0
 """After this time without a batch, a relay asks for its writer again, because the cluster may have been replaced."""
 REQUEST_S: Final = 10.0
@@ -56,7 +64,12 @@ STOP_POLL_S: Final = 0.1
 REMINDER_S: Final = 60.0
 """How often a lasting problem is logged."""
 ERROR_LENGTH_MAX: Final = 1000
+TABLES_LOGGED_MAX: Final = 10
 
+_UPGRADE: Final = (
+    "Until then, a key's rows may leave in the wrong order. Call Outbox.create_tables, or run Django's migrate or the "
+    "SQL of tables_sql."
+)
 _WRITER_UNKNOWN: Final = (
     "it may have been written: its batch has no outcome, and the cluster no longer knows the batch's writer, as after "
     "a long pause, a change of the relay's login or a restore of the cluster"
@@ -68,94 +81,203 @@ _DATABASE_BEHIND: Final = (
 _ADVICE: Final = "Outbox.failed_rows lists such rows, and Outbox.retry and Outbox.drop release them"
 
 
+Progress = Literal["busy", "drained", "idle", "waiting"]
+"""A relay is `drained` after a batch that no rows have followed, and `waiting` while another relay's batch is open."""
+
+
 class Relay:
     """One relay. It is blocking code."""
 
-    def __init__(self, store: Store, session: Session) -> None:
+    def __init__(self, place: Place, session: Session, stop: Stop, *, drain: bool, poll_s: float) -> None:
+        """With `drain`, the relay ends when no row is due, and raises the first error."""
         self.written_count = 0
-        self._store = store
         self._session = session
+        self._stop = stop
+        self._drains = drain
+        self._poll_s = poll_s
+        self._look_s = max(LOOK_S, poll_s)
+        database = place.database
+        self._is_in_test = database.is_in_test
+        self._connection = OwnConnection(database, settings=SETTINGS)
+        # SQLite has a time limit of its own, and may be in the memory of one connection.
+        self._store = Store(place, database if database.dialect == "sqlite" or self._is_in_test else self._connection)
+        self._bell = Bell(self._connection, self._look_s)
+        self._has_trigger = False
         self._first_jobs = FirstJobs()
         self._writer: str | None = None
         """A writer that the cluster knows under this relay's login."""
+        self._adopted_writer: str | None = None
+        """The name from the database whose first batch this relay has claimed."""
         self._trusted_until_s = -math.inf
         self._unknown_writer: str | None = None
         """The last writer about which this relay has warned."""
         self._claim: str | None = None
         """The last batch that this relay has sent."""
         self._has_claimed = False
+        self._next: Batch | None = None
+        """A batch that is claimed already. It is sent even after a stop."""
+        self._last: Batch | None = None
+        """The batch that this relay has finished last, if no rows have followed it."""
         self._choices: deque[Choice] = deque()
-        """The next claims, while they divide a refused batch to find the rows at fault."""
+        """The next claims, while they divide a refused batch to find the rows at fault, or avoid paused topics."""
+        self._paused = PausedTopics()
+        self._pause_logged_s = -math.inf
+        self._next_look_s = -math.inf
         self._reminder_s = -math.inf
+        self._inspection_s = -math.inf
 
-    def run(self, stop: Stop, *, drain: bool, poll_s: float) -> None:
-        """Relay until `stop` is set. With `drain`, end when no row is due, and raise the first error."""
+    def run(self) -> None:
+        """Relay until `stop` is set."""
+        try:
+            self._run()
+        finally:
+            self._connection.close()
+
+    def _run(self) -> None:
         pause_s = FIRST_PAUSE_S
         logged_s = -math.inf
-        while not stop.is_set():
+        while self._next is not None or not self._stop.is_set():
             try:
                 progress = self._step()
+                self._connection.reset_time_limit()
+                if pause_s > FIRST_PAUSE_S:
+                    log.info("the outbox's relay continues")
+                    pause_s = FIRST_PAUSE_S
                 self._remind_of_failed_rows()
+                self._inspect()
+                if self._drains and progress == "idle":
+                    break
+                if progress != "busy":
+                    self._rest(progress)
             except Exception as error:
-                if drain or isinstance(error, BlockingUseError):
+                if self._drains or isinstance(error, BlockingUseError):
                     raise
                 # The drivers' errors have no common base, and the application's rows must leave after any outage.
                 if monotonic() >= logged_s + REMINDER_S:
                     logged_s = monotonic()
                     log.error("the outbox's relay can't continue, and retries: %s", _text_of(error))  # noqa: TRY400 - an outage needs no traceback
                 self._trusted_until_s = -math.inf
-                _sleep(stop, pause_s)
+                self._bell.reset()
+                _sleep(self._stop, pause_s)
                 pause_s = min(2 * pause_s, PAUSE_S_MAX)
-                continue
-            if pause_s > FIRST_PAUSE_S:
-                log.info("the outbox's relay continues")
-                pause_s = FIRST_PAUSE_S
-            if drain and progress == "idle":
-                return
-            if progress != "busy":
-                _sleep(stop, poll_s)
+        if self._drains and (reason := self._paused.error) is not None:
+            raise reason
 
-    def _step(self) -> Literal["busy", "waiting", "idle"]:
+    def _step(self) -> Progress:
+        if (batch := self._next) is None:
+            return self._look()
+        self._next = None
+        self._last = None
+        self._send(batch)
+        return "busy" if self._last is None else "drained"
+
+    def _look(self) -> Progress:
+        """Choose the next step by the tables, and take it or prepare it."""
         overview = self._store.look()
+        due_in_s = math.inf if overview.next_due_in_ms is None else overview.next_due_in_ms / 1000
+        self._next_look_s = monotonic() + (min(self._look_s, due_in_s) if due_in_s > 0 else self._look_s)
         if overview.has_old_jobs:
             self._store.forget_old_jobs()
         if overview.claim is not None:
+            self._bell.disarm()
             if overview.claim != self._claim and overview.claim_age_ms < TAKEOVER_MS:
                 return "waiting"
             if (batch := self._store.resume(overview.claim)) is not None:
                 self._send_again(batch)
             return "busy"
+        if overview.writer is None:
+            self._store.draw_writer()
+            return "busy"
         # The first batch shows at once whether the login works, and whether anything was restored.
         needs_batch = not self._has_claimed or overview.claim_age_ms > KEEPALIVE_MS
-        if not overview.has_due_rows and not needs_batch:
-            self._choices.clear()
+        choice = self._choose_rows(overview)
+        if choice is None and not needs_batch:
+            if overview.writer == self._writer and monotonic() > self._trusted_until_s - 2 * LOOK_S:
+                self._trusted_until_s = -math.inf
+                self._choose_writer(overview)  # now, so that the next row does not wait for it
             return "idle"
-        writer = self._choose_writer(overview)
-        choice = self._choices.popleft() if self._choices else Choice()
-        if (batch := self._store.claim(writer, choice, may_be_empty=needs_batch)) is not None:
-            self._has_claimed = True
-            self._send(batch)
+        self._bell.disarm()
+        if (writer := self._choose_writer(overview)) is not None:
+            self._next = self._store.claim(writer, choice or Choice(rows_max=0), may_be_empty=needs_batch)
+            self._has_claimed |= self._next is not None
         return "busy"
+
+    def _choose_rows(self, overview: Overview) -> Choice | None:
+        """Return which rows the next batch takes, or None if no row may leave now."""
+        if not overview.has_waiting_rows and not overview.has_ended_delays:
+            self._choices.clear()
+            self._paused.ready([], monotonic())
+            return None
+        if self._paused and not self._choices:
+            topics = self._store.waiting_topics(ends_delays=overview.has_ended_delays)
+            self._choices.extend(map(Choice, self._paused.ready(topics, monotonic())))
+            if not self._choices and not overview.has_ended_delays:
+                return None
+            if not self._choices:
+                return Choice(rows_max=0)  # further delays may have ended
+        return self._choices.popleft() if self._choices else Choice()
+
+    def _rest(self, progress: Progress) -> None:
+        """Wait until there may be work."""
+        if self._drains:
+            _sleep(self._stop, self._poll_s if progress == "waiting" else 0)
+        elif progress == "waiting":
+            _sleep(self._stop, self._look_s if self._has_trigger else self._poll_s)
+        elif self._bell.is_armed:
+            self._wait_for_ring()
+        elif (arming := self._bell.arm(self._store.prefix) if self._has_trigger else "unavailable") != "armed":
+            _sleep(self._stop, max(STANDBY_S, self._poll_s) if arming == "taken" else self._poll_s)
+
+    def _wait_for_ring(self) -> None:
+        while not self._stop.is_set() and (left_s := self._next_look_s - monotonic()) > 0:
+            if self._bell.wait(min(left_s, STOP_POLL_S)):
+                self._bell.disarm()
+                if self._last is not None and self._may_follow(self._last):
+                    self._next = self._store.claim_after(self._last)
+                return
+
+    def _may_follow(self, batch: Batch) -> bool:
+        """Whether the batch after this one needs no look at the tables or the cluster."""
+        is_trusted = batch.writer == self._writer and monotonic() < self._trusted_until_s
+        return is_trusted and not (self._choices or self._paused or self._stop.is_set())
 
     # ---- writers
 
-    def _choose_writer(self, overview: Overview) -> str:
-        """Return the writer of the last batch if the cluster knows it, and otherwise this relay's own."""
+    def _choose_writer(self, overview: Overview) -> str | None:
+        """Return the stored writer if the cluster knows it, and otherwise this relay's own.
+
+        Return None if the tables have changed instead, and need another look.
+        """
         stored = overview.writer
-        if stored is not None and (stored != self._writer or monotonic() > self._trusted_until_s):
-            last_sequence = self._last_sequence(stored)
-            if last_sequence < overview.sequence:
+        assert stored is not None
+        if stored != self._writer or monotonic() > self._trusted_until_s:
+            # A test's rollback brings the unused name back, which would look like a restore in the next test.
+            last_sequence = 0 if overview.is_writer_unused and self._is_in_test else self._last_sequence(stored)
+            if overview.is_writer_unused and last_sequence == 0 and not self._is_in_test:
+                self._adopt(stored)
+                return None
+            if last_sequence < overview.sequence and not overview.is_writer_unused:
                 self._report_lost_batches(stored, is_known=last_sequence > 0)
-            if last_sequence == 0:
-                if stored == self._writer:
-                    self._writer = None
-            elif last_sequence <= overview.sequence or not self._doubt_if_restored(last_sequence):
+            if last_sequence > overview.sequence:
+                self._doubt_if_restored(last_sequence)
+                return None
+            if last_sequence > 0:
                 self._writer = stored
+                self._trusted_until_s = monotonic() + TRUSTED_S
+            elif stored == self._writer:
+                self._writer = None
         if self._writer is None:
             writer = f"outbox-{os.urandom(12).hex()}"
             self._write(writer, FIRST_SEQUENCE, [])
             self._writer = writer
         return self._writer
+
+    def _adopt(self, writer: str) -> None:
+        """Claim the empty batch with which the cluster learns the name that the database has drawn."""
+        self._next = self._store.claim_unused(writer)
+        if self._next is not None:
+            self._adopted_writer = writer
+            self._has_claimed = True
 
     def _last_sequence(self, writer: str) -> int:
         try:
@@ -177,21 +299,21 @@ class Relay:
             cause,
         )
 
-    def _doubt_if_restored(self, last_sequence: int, overtaken_claim: str | None = None) -> bool:
+    def _doubt_if_restored(self, last_sequence: int, overtaken_claim: str | None = None) -> None:
         count = self._store.doubt_if_restored(last_sequence, _DATABASE_BEHIND, overtaken_claim=overtaken_claim)
         if count is None:
-            return False
+            return
         self._writer = None  # the original of a copied database may still use it
         if count:
             log.error("the outbox holds back %d rows. For each, %s. %s.", count, _DATABASE_BEHIND, _ADVICE)
-        return True
 
     # ---- batches
 
     def _send_again(self, batch: Batch) -> None:
         """Send a batch that may have been written, if the cluster would recognize the repeat."""
         self._claim = batch.claim
-        if self._last_sequence(batch.writer) > 0:
+        is_first = batch.writer == self._adopted_writer and not batch.rows
+        if is_first or self._last_sequence(batch.writer) > 0:
             self._send(batch)
         else:
             self._fail(batch, "in_doubt", dict.fromkeys(range(len(batch.rows)), _WRITER_UNKNOWN))
@@ -201,14 +323,26 @@ class Relay:
         if (batch := self._with_schema_versions(claimed)) is None:
             return
         entries = [row.entry(batch.schema_versions or {}) for row in batch.rows]
+        topics = list(dict.fromkeys(row.topic for row in batch.rows))
+        try_s = self._paused.try_s(topics[0]) if len(topics) == 1 else None
         try:
-            response = self._write(batch.writer, batch.sequence, entries)
+            response = self._write(batch.writer, batch.sequence, entries, try_s or REQUEST_S)
+        except (Unavailable, OutcomeUnknown) as error:
+            if error.status is None or not topics:  # no node has responded, so no topic is at fault
+                raise
+            self._pause_topics(batch, topics, error)
+            return
         except Refused as refusal:
             if refusal.status is None:  # no node has seen the batch
                 raise
             self._settle_refusal(batch, refusal)
             return
         self._trusted_until_s = monotonic() + TRUSTED_S
+        if batch.writer == self._adopted_writer:
+            self._writer = batch.writer
+        for topic in topics:
+            if self._paused.resume(topic):
+                log.info("the outbox's relay writes to topic %s again", escaped(topic))
         jobs: list[Mapping[str, object]] = [
             {
                 "id": row.id,
@@ -219,12 +353,16 @@ class Relay:
             if row.details.queue is not None
         ]
         self._enlist_topics(batch)  # first, because a job's place is of use only once its queue exists
-        self._store.finish(batch, jobs)
+        claims_next = self._may_follow(batch) and monotonic() < self._next_look_s + self._look_s
+        self._next = self._store.finish(batch, jobs, claims_next=claims_next)
+        self._last = batch if claims_next and self._next is None else None
         self.written_count += len(batch.rows)
 
-    def _write(self, writer: str, sequence: int, entries: list[AtomicBatchRequestEntry]) -> AtomicBatchResponse:
+    def _write(
+        self, writer: str, sequence: int, entries: list[AtomicBatchRequestEntry], wait_s: float = REQUEST_S
+    ) -> AtomicBatchResponse:
         session = self._session
-        timeout_s = min(session.timeout_s, REQUEST_S)
+        timeout_s = min(session.timeout_s, wait_s)
         call = CALLS.produce_records_atomically({"atomic": True, "entries": []}, timeout=max(1, int(timeout_s * 900)))
         body = msgspec.json.encode({"atomic": True, "entries": entries, "writer": writer, "sequence": sequence})
         call = call._replace(body=body, is_repeatable=True)
@@ -254,6 +392,25 @@ class Relay:
             if wanted and self._first_jobs.is_due(wanted.name, row.topic):
                 settings = settings_for(wanted.name) if wanted.delete_finished else {}
                 run(self._first_jobs.enlist(self._session, wanted.name, row.topic, settings, wanted.configs.get(START)))
+
+    def _pause_topics(self, batch: Batch, topics: list[str], error: KraftError) -> None:
+        """Close a batch that the cluster can't write at present, so that the rows of other topics can leave."""
+        try:
+            self._write(batch.writer, batch.sequence, [])
+        except Refused as refusal:
+            if refusal.code != STALE_SEQUENCE:
+                raise
+            return  # a copy was written after all, and a repeat gets its response
+        if not self._store.give_up(batch, "refused", {}):
+            return
+        self._choices.clear()
+        if len(topics) > 1:
+            self._paused.suspect(topics)
+            return
+        self._paused.pause(topics[0], error, monotonic())
+        if monotonic() >= self._pause_logged_s + REMINDER_S:
+            self._pause_logged_s = monotonic()
+            log.error("the outbox's rows for topic %s wait, and are retried: %s", escaped(topics[0]), _text_of(error))
 
     # ---- refusals
 
@@ -309,6 +466,24 @@ class Relay:
             text = "the outbox holds back row %s%s for topic %s: %s. %s."
             log.error(text, first.id, others, escaped(first.topic), texts[first.number], _ADVICE)
             self._reminder_s = monotonic() + REMINDER_S
+
+    # ---- reports
+
+    def _inspect(self) -> None:
+        """Log what is wrong with the set-up."""
+        if monotonic() < self._inspection_s:
+            return
+        is_first = self._inspection_s == -math.inf
+        self._inspection_s = monotonic() + REMINDER_S
+        database = self._store.place.database
+        if missing := missing_names(self._store):
+            log.warning("the outbox's tables need an upgrade, because they lack %s. %s", ", ".join(missing), _UPGRADE)
+        self._has_trigger = self._store.access is self._connection and TRIGGER.name not in missing
+        if is_first and (advice := database.locking_advice()):
+            log.warning("%s %s", LOCKING_PROBLEM, advice)
+        if unread := unread_tables(self._store):
+            listed = ", ".join(f"{table.rows_count} in {escaped(table.name)}" for table in unread[:TABLES_LOGGED_MAX])
+            log.warning("other outboxes have rows that no relay reads: %s. Run a relay for each table.", listed)
 
     def _remind_of_failed_rows(self) -> None:
         if monotonic() < self._reminder_s:

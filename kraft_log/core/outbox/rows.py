@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from kraft_log._durations import in_seconds
 from kraft_log.core.access.secret import Secret, SecretBytes
-from kraft_log.core.outbox.databases import await_in, execute_in
+from kraft_log.core.databases.access import link_of, with_blocking
 from kraft_log.core.producing.rows import check_topic, to_row
 from kraft_log.core.producing.writers import to_entry
 from kraft_log.core.tasks.task_declaration import Declaration  # noqa: TC001 - msgspec reads the annotation
@@ -25,16 +25,15 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from kraft_log.api_types import AtomicBatchRequestEntry
+    from kraft_log.core.databases.places import Place
 
 ID_HEADER: Final = "__outbox.id"
 """It makes each batch's content unique, so the cluster never takes other rows for a repeat, even after a restore."""
-EAGER_ID: Final = 32 * "0"
-"""The id in the reference of a job that an eager queue has run, without a row."""
 _TOPIC_NAME: Final = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 _REF: Final = re.compile(rf"{_TOPIC_NAME.pattern}:outbox:([0-9a-f]{{32}})")
 DELAY_S_MAX: Final = 100 * 366 * 86400
 _INSERT: Final = """
-    INSERT INTO kraft_outbox (id, status, due_ms, topic, key, key_hash, value, details)
+    INSERT INTO {schema}kraft_outbox (id, status, due_ms, topic, key, key_hash, value, details)
     VALUES (:id, :status, coalesce(:at_ms, {now} + :delay_ms), :topic, :key, :key_hash, :value, :details)"""
 
 
@@ -103,14 +102,21 @@ class NewRow:
             "details": Secret(msgspec.json.encode(Details(headers, partition, row.timestamp, schema, queue)).decode()),
         }
 
-    def insert(self, tx: object) -> str:
-        """Insert the row, and return the reference that it has as a job."""
-        execute_in(tx, _INSERT, self._parameters)
+    def insert(self, tx: object, place: Place | None = None) -> str:
+        """Insert the row, and return the reference that it has as a job. Without a place, `tx` decides the table."""
+        link = link_of(tx, None if place is None else place.database)
+        link.check_rollback()
+        prefix = "" if place is None else place.prefix_for(link)
+        try:
+            link.execute(_INSERT.replace("{schema}", prefix), self._parameters)
+        except Exception:
+            if place is not None:
+                place.forget()  # the table may have moved
+            raise
         return self._ref
 
-    async def ainsert(self, tx: object) -> str:
-        await await_in(tx, _INSERT, self._parameters)
-        return self._ref
+    async def ainsert(self, tx: object, place: Place | None = None) -> str:
+        return await with_blocking(tx, lambda blocking: self.insert(blocking, place))
 
 
 class ClaimedRow(NamedTuple):

@@ -9,6 +9,7 @@ Invariants (P8):
 - A batch is durable here before it is sent, so the cluster's last sequence is never above the one in the database.
 - Only a relay that names the open batch's random `claim` stores an outcome.
 - No row is claimed while an earlier row of its key has failed.
+- Only one relay begins to use a writer's name that the database has drawn.
 """
 
 # ruff: noqa: S608 - statements are put together only from constants and integers
@@ -16,18 +17,23 @@ Invariants (P8):
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar
 
 import msgspec
 
-from kraft_log.core.outbox.rows import EAGER_ID, ClaimedRow, decode_details
-from kraft_log.core.outbox.tables import create_statements
+from kraft_log.core.databases.dialects import as_parameter
+from kraft_log.core.databases.places import Place
+from kraft_log.core.databases.tables import create_missing
+from kraft_log.core.outbox.eager_jobs import eager_status
+from kraft_log.core.outbox.rows import ClaimedRow, decode_details
+from kraft_log.core.outbox.tables import FIRST_RELAY_ROW, FIRST_SEQUENCE, NEW_WRITER, ROWS_TABLE, TABLES
 from kraft_log.records import to_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
-    from kraft_log.core.outbox.databases import Database, Execute
+    from kraft_log.core.databases.database import Access, Database, Link, Parameters
+    from kraft_log.core.databases.dialects import Dialect
 
 T = TypeVar("T")
 Failure = Literal["refused", "in_doubt"]
@@ -36,48 +42,82 @@ ROWS_MAX: Final = 1000
 """The most rows in a batch. An atomic batch may have so many partitions."""
 BYTES_MAX: Final = 2**20
 """The most bytes in a batch, unless it has only one row."""
-FIRST_SEQUENCE: Final = 1
-"""The sequence of the empty batch with which a writer begins."""
 KEPT_MS: Final = 7 * 86_400_000
 """For how long a job's reference works after the job has left the table."""
 SWEEP_ROWS: Final = 5000
 SWEEP_LAG_MS: Final = 600_000
 
+_SLOW_PLANS: Final = ("enable_seqscan", "enable_bitmapscan", "enable_sort", "enable_hashjoin", "enable_mergejoin")
+SETTINGS: Final = {
+    "idle_in_transaction_session_timeout": "'10s'",  # it frees the lock of a frozen process
+    "synchronous_commit": "replace(current_setting('synchronous_commit'), 'off', 'on')",
+    # The statistics of a table that is mostly empty say nothing about a backlog, so PostgreSQL must use the indexes.
+    **dict.fromkeys((*_SLOW_PLANS, "jit"), "'off'"),
+}
 _FAILED: Final = "('refused', 'in_doubt')"
-_LOCK: Final = f"""
-    INSERT INTO kraft_outbox_relay (id, sequence, claimed_ms) VALUES (1, {FIRST_SEQUENCE}, 0)
-    ON CONFLICT (id) DO UPDATE SET claimed_ms = kraft_outbox_relay.claimed_ms
-    RETURNING writer, sequence, claim, schema_versions"""
-_GUARD_TRANSACTION: Final = """
-    SELECT set_config('idle_in_transaction_session_timeout', '10s', true),
-        set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)"""
-"""With these settings, PostgreSQL frees the lock of a frozen process, and loses no commit in a crash."""
+_WAITING: Final = "status BETWEEN 'waiting' AND 'waiting' ORDER BY status, number"
+_WAITING_OF_TOPIC: Final = "status = 'waiting' AND topic BETWEEN :topic AND :topic ORDER BY topic, number"
+"""Only one index has each of these orders. With `=`, PostgreSQL might take another, and read past all other rows."""
+_SORTED: Final = "ORDER BY number + 0"
+"""No index has this order, so the condition chooses the index."""
+_STATUS: Final = "CASE WHEN status = 'delayed' AND due_ms <= {now} THEN 'waiting' ELSE status END"
+_FIRST_DUE_MS: Final = "(SELECT min(due_ms) FROM {schema}kraft_outbox WHERE status = 'delayed')"
+_LOCKED: Final = f"""
+    RETURNING writer, sequence, claim, claimed_ms, schema_versions, coalesce({_FIRST_DUE_MS} <= {{now}}, false)"""
 _LOOK: Final = f"""
-    SELECT writer, coalesce(sequence, {FIRST_SEQUENCE}), claim, abs({{now}} - coalesce(claimed_ms, 0)),
-        (SELECT min(number) FROM kraft_outbox WHERE status = 'waiting') IS NOT NULL
-            OR coalesce((SELECT min(due_ms) FROM kraft_outbox WHERE status = 'delayed') <= {{now}}, false),
-        coalesce((SELECT min(left_ms) FROM kraft_outbox_jobs) < {{now}} - {KEPT_MS + SWEEP_LAG_MS}, false)
-    FROM (SELECT 1) AS always LEFT JOIN kraft_outbox_relay ON true"""
+    SELECT writer, coalesce(sequence, {FIRST_SEQUENCE}), claim, coalesce(claimed_ms, 0) = 0,
+        abs({{now}} - coalesce(claimed_ms, 0)),
+        (SELECT number FROM {{schema}}kraft_outbox WHERE {_WAITING} LIMIT 1) IS NOT NULL,
+        {_FIRST_DUE_MS} - {{now}},
+        coalesce((SELECT min(left_ms) FROM {{schema}}kraft_outbox_jobs) < {{now}} - {KEPT_MS + SWEEP_LAG_MS}, false)
+    FROM (SELECT 1) AS always LEFT JOIN {{schema}}kraft_outbox_relay ON true"""
+_DUE: Final = f"""
+    SELECT number, due_ms FROM {{schema}}kraft_outbox WHERE status = 'delayed' AND due_ms <= {{now}}
+    ORDER BY due_ms, number LIMIT {ROWS_MAX}"""
+_NEXT_NUMBER: Final[dict[Dialect, str]] = {
+    "postgresql": "nextval((SELECT CAST(pg_get_serial_sequence(:table, 'number') AS regclass)))",
+    "sqlite": "(SELECT max(number) FROM kraft_outbox) + row_number() OVER (ORDER BY due_ms, number)",
+}
 _END_DELAYS: Final = f"""
-    UPDATE kraft_outbox SET status = 'waiting' WHERE number IN (
-        SELECT number FROM kraft_outbox WHERE status = 'delayed' AND due_ms <= {{now}}
-        ORDER BY due_ms, number LIMIT {SWEEP_ROWS})"""
-_CANDIDATES: Final = f"""
-    SELECT number, coalesce(length(key), 0) + coalesce(length(value), 0) + length(details),
-        (SELECT min(failed.number) FROM kraft_outbox AS failed
-        WHERE failed.status IN {_FAILED} AND failed.key_hash = candidate.key_hash)
-    FROM kraft_outbox AS candidate WHERE status = 'waiting' {{of_topic}} ORDER BY number LIMIT :count"""
-_CLAIMED: Final = """
-    SELECT number, id, topic, key, value, details FROM kraft_outbox WHERE status = 'claimed' ORDER BY number"""
-_KEEP_JOB: Final = """
-    INSERT INTO kraft_outbox_jobs (id, queue, ref, left_ms) VALUES (:id, :queue, :ref, {now})
-    ON CONFLICT (id) DO NOTHING"""
-_FIND: Final = """
-    SELECT CASE WHEN status = 'delayed' AND due_ms <= {now} THEN 'waiting' ELSE status END, error, NULL, NULL
-    FROM kraft_outbox WHERE id = :id
+    WITH ended AS MATERIALIZED (SELECT number AS former, {{next_number}} AS following FROM ({_DUE}) AS due)
+    UPDATE {{schema}}kraft_outbox SET status = 'waiting', number = following FROM ended WHERE number = former"""
+"""The rows get new numbers, in the order of their times."""
+_CLAIM: Final = f"""
+    UPDATE {{schema}}kraft_outbox AS chosen SET status = CASE
+        WHEN number > (
+            SELECT min(failed.number) FROM {{schema}}kraft_outbox AS failed
+            WHERE failed.status IN {_FAILED} AND failed.key_hash = chosen.key_hash)
+        THEN 'blocked' ELSE 'claimed' END
+    WHERE number {{is_among}} (
+        SELECT number FROM (
+            SELECT number, size, sum(size) OVER (ORDER BY number) AS total FROM (
+                SELECT number, coalesce(length(key), 0) + coalesce(length(value), 0) + length(details) AS size
+                FROM {{schema}}kraft_outbox WHERE {{waiting}} LIMIT :count) AS candidates
+        ) AS sums WHERE total <= {BYTES_MAX} OR total = size){{end}}
+    RETURNING number, id, topic, key, value, details, status"""
+"""Rows behind a failed row of their key are marked as blocked, so that no later claim has to look at them."""
+_CLAIMS: Final[dict[Dialect, str]] = {
+    "postgresql": _CLAIM.replace("{is_among}", "= ANY(ARRAY").replace("{end}", ")"),  # a join could scan all rows
+    "sqlite": _CLAIM.replace("{is_among}", "IN").replace("{end}", ""),
+}
+_WAITING_TOPICS: Final = """
+    WITH RECURSIVE topics (name) AS (
+        SELECT min(topic) FROM {schema}kraft_outbox WHERE status = 'waiting'
+        UNION ALL SELECT (SELECT min(topic) FROM {schema}kraft_outbox WHERE status = 'waiting' AND topic > name)
+        FROM topics WHERE name IS NOT NULL)
+    SELECT name FROM topics WHERE name IS NOT NULL"""
+_CLAIMED: Final = f"""
+    SELECT number, id, topic, key, value, details FROM {{schema}}kraft_outbox WHERE status = 'claimed' {_SORTED}"""
+_KEEP_JOBS: Final = """
+    INSERT INTO {schema}kraft_outbox_jobs (id, queue, ref, left_ms) {jobs} ON CONFLICT (id) DO NOTHING"""
+_JOBS_IN_JSON: Final = """
+    SELECT job ->> 'id', job ->> 'queue', job ->> 'ref', {now}
+    FROM json_array_elements(CAST(CAST(:jobs AS TEXT) AS JSON)) AS job"""
+_FIND: Final = f"""
+    SELECT {_STATUS}, error, NULL, NULL FROM {{schema}}kraft_outbox WHERE id = :id
     UNION ALL SELECT CASE WHEN queue = '' THEN 'dropped' WHEN ref IS NULL THEN 'removed' ELSE 'sent' END,
         NULL, queue, ref
-    FROM kraft_outbox_jobs WHERE id = :id"""
+    FROM {{schema}}kraft_outbox_jobs WHERE id = :id"""
 
 
 class Overview(NamedTuple):
@@ -87,9 +127,16 @@ class Overview(NamedTuple):
     sequence: int
     claim: str | None
     """The mark of the open batch, if there is one."""
+    is_writer_unused: bool
     claim_age_ms: int
-    has_due_rows: bool
+    has_waiting_rows: bool
+    next_due_in_ms: int | None
+    """The time until the first delayed row is due. It may be negative."""
     has_old_jobs: bool
+
+    @property
+    def has_ended_delays(self) -> bool:
+        return self.next_due_in_ms is not None and self.next_due_in_ms <= 0
 
 
 class Batch(NamedTuple):
@@ -118,94 +165,188 @@ class Found(NamedTuple):
     ref: str | None = None
 
 
-class _Locked(NamedTuple):
-    writer: str
-    sequence: int
-    claim: str | None
-    schema_versions: str | None
+class _Change:
+    """A transaction that has locked the row of `kraft_outbox_relay`, with that row's values."""
+
+    def __init__(self, link: Link, prefix: str) -> None:
+        self._link = link
+        self._prefix = prefix
+        (row,) = self.execute(FIRST_RELAY_ROW[link.dialect] + _LOCKED)
+        self.writer: str = row[0]
+        self.sequence: int = row[1]
+        self.claim: str | None = row[2]
+        self.is_writer_unused: bool = row[3] == 0
+        self.schema_versions: str | None = row[4]
+        self._has_ended_delays: bool = row[5]
+
+    def execute(self, statement: str, parameters: Parameters | None = None) -> Sequence[Any]:
+        return self._link.execute(statement.replace("{schema}", self._prefix), parameters)
+
+    def end_delays(self) -> None:
+        if self._has_ended_delays:
+            statement = _END_DELAYS.replace("{next_number}", _NEXT_NUMBER[self._link.dialect])
+            self.execute(statement, {"table": as_parameter(self._prefix) + ROWS_TABLE})
+
+    def open_batch(self, writer: str, choice: Choice, *, may_be_empty: bool = False) -> Batch | None:
+        """Open the next batch, unless there is nothing to send."""
+        self.end_delays()
+        waiting = _WAITING if choice.topic is None else _WAITING_OF_TOPIC
+        statement = _CLAIMS[self._link.dialect].replace("{waiting}", waiting)
+        marked = self.execute(statement, {"count": choice.rows_max, "topic": choice.topic})
+        rows = _claimed_rows(sorted(row[:-1] for row in marked if row[-1] == "claimed"))
+        if not rows and not may_be_empty:
+            return None
+        batch = Batch(writer, self.sequence + 1, os.urandom(8).hex(), rows, None)
+        self.execute(
+            "UPDATE {schema}kraft_outbox_relay SET writer = :writer, sequence = :sequence, claim = :claim, "
+            "claimed_ms = {now}, schema_versions = NULL",
+            {"writer": writer, "sequence": batch.sequence, "claim": batch.claim},
+        )
+        return batch
+
+    def close_batch(self) -> None:
+        self.execute("UPDATE {schema}kraft_outbox_relay SET claim = NULL")
+
+    def keep_jobs(self, jobs: list[Mapping[str, object]]) -> None:
+        if jobs and self._link.dialect == "postgresql":  # in one round trip
+            self.execute(_KEEP_JOBS.replace("{jobs}", _JOBS_IN_JSON), {"jobs": msgspec.json.encode(jobs).decode()})
+        elif jobs:
+            self.execute(_KEEP_JOBS.replace("{jobs}", "VALUES (:id, :queue, :ref, {now})"), jobs)
+
+    def remove(self, condition: str, parameters: Mapping[str, object], *, is_drop: bool = False) -> int:
+        """Delete rows, and remember the jobs among them as cancelled or dropped, unless they may have been written."""
+        statement = f"DELETE FROM {{schema}}kraft_outbox WHERE {condition} RETURNING id, status, key_hash, details"
+        rows = self.execute(statement, parameters)
+        jobs: list[Mapping[str, object]] = [
+            {"id": row_id, "queue": "" if is_drop else queue.wanted.name, "ref": None}
+            for row_id, status, _, details in rows
+            if status != "in_doubt" and (queue := decode_details(details).queue) is not None
+        ]
+        self.keep_jobs(jobs)
+        self.unblock(key_hash for _, status, key_hash, _ in rows if status in ("refused", "in_doubt"))
+        return len(rows)
+
+    def unblock(self, key_hashes: Iterable[int | None]) -> None:
+        """Let the blocked rows of these keys wait again. The next claim blocks those behind another failed row."""
+        # The numbers are written as text, because the drivers have no common way to pass a list.
+        if listed := ", ".join(f"{key_hash:d}" for key_hash in set(key_hashes) if key_hash is not None):
+            self.execute(
+                f"UPDATE {{schema}}kraft_outbox SET status = 'waiting' "
+                f"WHERE status = 'blocked' AND key_hash IN ({listed})"
+            )
 
 
 class Store:
     """The outbox in one database."""
 
-    def __init__(self, database: Database) -> None:
-        self.database = database
+    def __init__(self, place: Place, access: Access) -> None:
+        self.place = place
+        self.access = access
 
-    def _change(self, work: Callable[[Execute, _Locked], T]) -> T:
-        def lock_and_work(execute: Execute) -> T:
-            if self.database.dialect == "postgresql":
-                execute(_GUARD_TRANSACTION)
-            return work(execute, _Locked(*execute(_LOCK)[0]))
+    @classmethod
+    def of(cls, database: Database) -> Store:
+        return cls(Place(database, ROWS_TABLE), database)
 
-        return self.database.transact(lock_and_work)
+    @property
+    def prefix(self) -> str:
+        """What stands before the names of the tables."""
+        return self.place.prefix(self.access.read)
+
+    def _read(self, statement: str, parameters: Parameters | None = None) -> Sequence[Any]:
+        try:
+            return self.access.read(statement.replace("{schema}", self.prefix), parameters)
+        except Exception:
+            self.place.forget()  # the tables may have moved
+            raise
+
+    def _change(self, work: Callable[[_Change], T]) -> T:
+        prefix = self.prefix
+        return self.access.transact(lambda link: work(_Change(link, prefix)), SETTINGS)
 
     def create_tables(self) -> None:
-        def work(execute: Execute) -> None:
-            if self.database.dialect == "postgresql":  # `IF NOT EXISTS` fails if another process is creating the table
-                execute("SELECT pg_advisory_xact_lock(hashtext('kraft_outbox'))")
-            for statement in create_statements(self.database.dialect):
-                execute(statement)
-
-        self.database.transact(work)
+        self.place.forget()
+        create_missing(TABLES, self.place.database, self.prefix)
 
     # ---- for the relay
 
     def look(self) -> Overview:
-        return Overview(*self.database.read(_LOOK)[0])
+        return Overview(*self._read(_LOOK)[0])
+
+    def draw_writer(self) -> None:
+        """Give the outbox a writer's name if it has none."""
+        self._change(lambda _: None)
+
+    def waiting_topics(self, *, ends_delays: bool) -> list[str]:
+        if ends_delays:
+            self._change(_Change.end_delays)
+        return [topic for (topic,) in self._read(_WAITING_TOPICS)]
 
     def claim(self, writer: str, choice: Choice, *, may_be_empty: bool) -> Batch | None:
         """Open the next batch. Return None if another batch is open, or if there is nothing to send."""
+        return self._change(
+            lambda change: None if change.claim else change.open_batch(writer, choice, may_be_empty=may_be_empty)
+        )
 
-        def work(execute: Execute, locked: _Locked) -> Batch | None:
-            if locked.claim is not None:
+    def claim_unused(self, writer: str) -> Batch | None:
+        """Open an empty batch as the first of the name that the database has drawn, unless another relay was first."""
+
+        def work(change: _Change) -> Batch | None:
+            if change.writer != writer or not change.is_writer_unused:
                 return None
-            execute(_END_DELAYS)
-            if not _claim_rows(execute, choice) and not may_be_empty:
+            return change.open_batch(writer, Choice(rows_max=0), may_be_empty=True)
+
+        return self._change(work)
+
+    def claim_after(self, last: Batch) -> Batch | None:
+        """Open the next batch without a `look`, which is safe if nothing has happened since the batch `last`."""
+
+        def work(change: _Change) -> Batch | None:
+            if (change.writer, change.sequence, change.claim) != (last.writer, last.sequence, None):
                 return None
-            batch = Batch(writer, locked.sequence + 1, os.urandom(8).hex(), _claimed_rows(execute), None)
-            execute(
-                "UPDATE kraft_outbox_relay SET writer = :writer, sequence = :sequence, claim = :claim, "
-                "claimed_ms = {now}, schema_versions = NULL",
-                {"writer": writer, "sequence": batch.sequence, "claim": batch.claim},
-            )
-            return batch
+            return change.open_batch(last.writer, Choice())
 
         return self._change(work)
 
     def resume(self, claim: str) -> Batch | None:
         """Return this batch if it is still open, and renew its time, so that other relays leave it alone."""
 
-        def work(execute: Execute, locked: _Locked) -> Batch | None:
-            if locked.claim != claim:
+        def work(change: _Change) -> Batch | None:
+            if change.claim != claim:
                 return None
-            execute("UPDATE kraft_outbox_relay SET claimed_ms = {now}")
-            versions = None if locked.schema_versions is None else msgspec.json.decode(locked.schema_versions)
-            return Batch(locked.writer, locked.sequence, claim, _claimed_rows(execute), versions)
+            change.execute("UPDATE {schema}kraft_outbox_relay SET claimed_ms = {now}")
+            versions = None if change.schema_versions is None else msgspec.json.decode(change.schema_versions)
+            return Batch(change.writer, change.sequence, claim, _claimed_rows(change.execute(_CLAIMED)), versions)
 
         return self._change(work)
 
     def pin_schemas(self, batch: Batch, versions: Mapping[str, int]) -> Batch | None:
         """Store the batch's versions of schemas, unless another relay was first. Return the batch if it is open."""
         self._change(
-            lambda execute, _: execute(
-                "UPDATE kraft_outbox_relay SET schema_versions = coalesce(schema_versions, :versions) "
+            lambda change: change.execute(
+                "UPDATE {schema}kraft_outbox_relay SET schema_versions = coalesce(schema_versions, :versions) "
                 "WHERE claim = :claim",
                 {"versions": msgspec.json.encode(versions).decode(), "claim": batch.claim},
             )
         )
         return self.resume(batch.claim)
 
-    def finish(self, batch: Batch, jobs: list[Mapping[str, object]]) -> None:
-        """Delete the rows of a written batch, and keep the `id`, `queue` and `ref` of each of its jobs."""
+    def finish(self, batch: Batch, jobs: list[Mapping[str, object]], *, claims_next: bool) -> Batch | None:
+        """Delete the rows of a written batch, and keep the `id`, `queue` and `ref` of each of its jobs.
 
-        def work(execute: Execute, locked: _Locked) -> None:
-            if locked.claim == batch.claim:
-                execute("DELETE FROM kraft_outbox WHERE status = 'claimed'")
-                if jobs:
-                    execute(_KEEP_JOB, jobs)
-                execute("UPDATE kraft_outbox_relay SET claim = NULL")
+        With `claims_next`, the same transaction opens the next batch, if rows wait.
+        """
 
-        self._change(work)
+        def work(change: _Change) -> Batch | None:
+            if change.claim != batch.claim:
+                return None
+            change.execute("DELETE FROM {schema}kraft_outbox WHERE status = 'claimed'")
+            change.keep_jobs(jobs)
+            following = change.open_batch(batch.writer, Choice()) if claims_next else None
+            if following is None:
+                change.close_batch()
+            return following
+
+        return self._change(work)
 
     def give_up(self, batch: Batch, failure: Failure, errors: Mapping[int, str]) -> bool:
         """Close the batch. The rows with a number in `errors` fail, and the others wait again.
@@ -213,16 +354,16 @@ class Store:
         Return False if another relay has stored the batch's outcome first.
         """
 
-        def work(execute: Execute, locked: _Locked) -> bool:
-            if locked.claim != batch.claim:
+        def work(change: _Change) -> bool:
+            if change.claim != batch.claim:
                 return False
             if errors:
-                execute(
-                    "UPDATE kraft_outbox SET status = :status, error = :error WHERE number = :number",
+                change.execute(
+                    "UPDATE {schema}kraft_outbox SET status = :status, error = :error WHERE number = :number",
                     [{"status": failure, "error": error, "number": number} for number, error in errors.items()],
                 )
-            execute("UPDATE kraft_outbox SET status = 'waiting' WHERE status = 'claimed'")
-            execute("UPDATE kraft_outbox_relay SET claim = NULL")
+            change.execute("UPDATE {schema}kraft_outbox SET status = 'waiting' WHERE status = 'claimed'")
+            change.close_batch()
             return True
 
         return self._change(work)
@@ -234,107 +375,89 @@ class Store:
         the cluster has another batch with its sequence. Otherwise return None.
         """
 
-        def work(execute: Execute, locked: _Locked) -> int | None:
-            is_overtaken = overtaken_claim is not None and locked.claim == overtaken_claim
-            if last_sequence <= locked.sequence and not is_overtaken:
+        def work(change: _Change) -> int | None:
+            is_overtaken = overtaken_claim is not None and change.claim == overtaken_claim
+            if last_sequence <= change.sequence and not is_overtaken:
                 return None
-            execute(
-                "UPDATE kraft_outbox SET status = 'in_doubt', error = :error "
+            change.execute(
+                "UPDATE {schema}kraft_outbox SET status = 'in_doubt', error = :error "
                 "WHERE status <> 'delayed' OR due_ms <= {now}",
                 {"error": error},
             )
-            execute(
-                "UPDATE kraft_outbox_relay SET writer = NULL, sequence = :sequence, claim = NULL",
-                {"sequence": max(last_sequence, locked.sequence)},
+            change.execute(
+                f"UPDATE {{schema}}kraft_outbox_relay SET writer = {NEW_WRITER[self.place.database.dialect]}, "
+                "sequence = :sequence, claim = NULL, claimed_ms = 0",
+                {"sequence": max(last_sequence, change.sequence)},
             )
-            count: int = execute("SELECT count(*) FROM kraft_outbox WHERE status = 'in_doubt'")[0][0]
+            count: int = change.execute("SELECT count(*) FROM {schema}kraft_outbox WHERE status = 'in_doubt'")[0][0]
             return count
 
         return self._change(work)
 
     def forget_old_jobs(self) -> None:
         statement = f"""
-            DELETE FROM kraft_outbox_jobs WHERE id IN (
-                SELECT id FROM kraft_outbox_jobs WHERE left_ms < {{now}} - {KEPT_MS}
+            DELETE FROM {{schema}}kraft_outbox_jobs WHERE id IN (
+                SELECT id FROM {{schema}}kraft_outbox_jobs WHERE left_ms < {{now}} - {KEPT_MS}
                 ORDER BY left_ms LIMIT {SWEEP_ROWS})"""
-        self._change(lambda execute, _: execute(statement))
+        self._change(lambda change: change.execute(statement))
 
     # ---- for the application and its operator
 
     def find(self, row_id: str) -> Found:
-        if row_id == EAGER_ID:
-            return Found("eager")
-        rows = self.database.read(_FIND, {"id": row_id})
+        if (status := eager_status(row_id)) is not None:
+            return Found(status)
+        rows = self._read(_FIND, {"id": row_id})
         return Found(*rows[0]) if rows else Found("missing")
 
     def cancel(self, row_id: str) -> None:
         """Remove the row, unless a relay may have written it."""
         condition = "id = :id AND status NOT IN ('claimed', 'in_doubt')"
-        self._change(lambda execute, _: _remove(execute, condition, {"id": row_id}))
+        self._change(lambda change: change.remove(condition, {"id": row_id}))
 
     def retry(self, chosen: Failure | Sequence[str]) -> int:
         """Let the failed rows with this status or these ids wait again, and count them."""
 
-        def retry_rows(execute: Execute, condition: str, parameters: Mapping[str, object]) -> int:
-            statement = f"UPDATE kraft_outbox SET status = 'waiting', error = NULL WHERE {condition} RETURNING key_hash"
-            rows = execute(statement, parameters)
-            _unblock(execute, (key_hash for (key_hash,) in rows))
+        def retry_rows(change: _Change, condition: str, parameters: Mapping[str, object]) -> int:
+            rows = change.execute(
+                f"UPDATE {{schema}}kraft_outbox SET status = 'waiting', error = NULL "
+                f"WHERE {condition} RETURNING key_hash",
+                parameters,
+            )
+            change.unblock(key_hash for (key_hash,) in rows)
             return len(rows)
 
-        return self._change(lambda execute, _: sum(retry_rows(execute, *some) for some in _conditions(chosen)))
+        return self._change(lambda change: sum(retry_rows(change, *some) for some in _conditions(chosen)))
 
     def drop(self, chosen: Failure | Sequence[str]) -> int:
         """Remove the failed rows with this status or these ids, and count them."""
-        return self._change(
-            lambda execute, _: sum(_remove(execute, *some, is_drop=True) for some in _conditions(chosen))
-        )
+        return self._change(lambda change: sum(change.remove(*some, is_drop=True) for some in _conditions(chosen)))
 
     def counts(self) -> Sequence[tuple[str, int, int]]:
         """Return each status with its number of rows and the ms since its oldest row was due."""
-        return self.database.read("""
-            SELECT CASE WHEN status = 'delayed' AND due_ms <= {now} THEN 'waiting' ELSE status END,
-                count(*), {now} - min(due_ms)
-            FROM kraft_outbox GROUP BY 1""")
+        return self._read(f"SELECT {_STATUS}, count(*), {{now}} - min(due_ms) FROM {{schema}}kraft_outbox GROUP BY 1")
 
     def failed_rows(self, count: int) -> Sequence[tuple[str, Failure, str, bytes | None, str]]:
         """Return the id, status, topic, key and error of the oldest failed rows."""
-        return self.database.read(
-            f"SELECT id, status, topic, key, error FROM kraft_outbox WHERE status IN {_FAILED} ORDER BY number "
-            "LIMIT :count",
+        return self._read(
+            f"SELECT id, status, topic, key, error FROM {{schema}}kraft_outbox WHERE status IN {_FAILED} "
+            f"{_SORTED} LIMIT :count",
             {"count": count},
         )
 
-
-def _claim_rows(execute: Execute, choice: Choice) -> bool:
-    """Mark the rows of the next batch, and return whether there are any.
-
-    Rows behind a failed row of their key are marked as blocked, so that no later claim has to look at them.
-    """
-    parameters: dict[str, object] = {"count": choice.rows_max}
-    if choice.topic is not None:
-        parameters["topic"] = choice.topic
-    statement = _CANDIDATES.replace("{of_topic}", "" if choice.topic is None else "AND topic = :topic")
-    claimed: list[int] = []
-    blocked: list[int] = []
-    total_bytes = 0
-    for number, size_bytes, failed_number in execute(statement, parameters):
-        if failed_number is not None and failed_number < number:
-            blocked.append(number)
-            continue
-        total_bytes += size_bytes
-        if claimed and total_bytes > BYTES_MAX:
-            break
-        claimed.append(number)
-    for status, numbers in (("blocked", blocked), ("claimed", claimed)):
-        if numbers:
-            execute(f"UPDATE kraft_outbox SET status = '{status}' WHERE number IN ({_listed(numbers)})")
-    return bool(claimed)
+    def waiting_rows(self, count: int) -> list[tuple[ClaimedRow, int | None]]:
+        """Return the first rows that have not failed, each with the end of its delay if it has one."""
+        rows = self._read(
+            "SELECT number, id, topic, key, value, details, CASE WHEN status = 'delayed' THEN due_ms END "
+            f"FROM {{schema}}kraft_outbox WHERE status NOT IN {_FAILED} ORDER BY number LIMIT :count",
+            {"count": count},
+        )
+        return list(zip(_claimed_rows(row[:-1] for row in rows), (row[-1] for row in rows), strict=True))
 
 
-def _claimed_rows(execute: Execute) -> list[ClaimedRow]:
+def _claimed_rows(rows: Iterable[Sequence[Any]]) -> list[ClaimedRow]:
     return [
         ClaimedRow(number, row_id, topic, to_bytes(key), to_bytes(value), decode_details(details))
-        for number, row_id, topic, key, value, details in execute(_CLAIMED)
+        for number, row_id, topic, key, value, details in rows
     ]
 
 
@@ -342,28 +465,3 @@ def _conditions(chosen: Failure | Sequence[str]) -> list[tuple[str, Mapping[str,
     if isinstance(chosen, str):
         return [("status = :status", {"status": chosen})]
     return [(f"id = :id AND status IN {_FAILED}", {"id": row_id}) for row_id in chosen]
-
-
-def _remove(execute: Execute, condition: str, parameters: Mapping[str, object], *, is_drop: bool = False) -> int:
-    """Delete rows, and remember the jobs among them as cancelled or dropped, unless they may have been written."""
-    rows = execute(f"DELETE FROM kraft_outbox WHERE {condition} RETURNING id, status, key_hash, details", parameters)
-    jobs: list[Mapping[str, object]] = [
-        {"id": row_id, "queue": "" if is_drop else queue.wanted.name, "ref": None}
-        for row_id, status, _, details in rows
-        if status != "in_doubt" and (queue := decode_details(details).queue) is not None
-    ]
-    if jobs:
-        execute(_KEEP_JOB, jobs)
-    _unblock(execute, (key_hash for _, status, key_hash, _ in rows if status in ("refused", "in_doubt")))
-    return len(rows)
-
-
-def _unblock(execute: Execute, key_hashes: Iterable[int | None]) -> None:
-    """Let the blocked rows of these keys wait again. The next claim blocks those that are behind another failed row."""
-    if listed := _listed({key_hash for key_hash in key_hashes if key_hash is not None}):
-        execute(f"UPDATE kraft_outbox SET status = 'waiting' WHERE status = 'blocked' AND key_hash IN ({listed})")
-
-
-def _listed(numbers: Iterable[int]) -> str:
-    """Return numbers as the text of a list, because the drivers have no common way to pass one."""
-    return ", ".join(f"{number:d}" for number in numbers)

@@ -1,141 +1,126 @@
-"""The outbox's tables, declared once, and given as SQL and as SQLAlchemy's metadata.
+"""The outbox's tables.
 
-Applications have these tables in their databases, so a change needs a further migration in `django_outbox`.
+Applications have these tables in their databases, so a change needs a further migration in `django_outbox`. Writers and
+relays of the previous release use them during a deployment, so an upgrade changes no column.
 """
 
-from __future__ import annotations
+# ruff: noqa: S608 - statements are put together only from constants
 
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+from typing import Final
 
-if TYPE_CHECKING:
-    import sqlalchemy
+from kraft_log.core.databases.dialects import Dialect
+from kraft_log.core.databases.tables import Column, Index, Table, Trigger
 
-Dialect = Literal["postgresql", "sqlite"]
-
-NOW_MS: Final[dict[Dialect, str]] = {
-    "postgresql": "CAST(extract(epoch FROM statement_timestamp()) * 1000 AS BIGINT)",
-    "sqlite": "CAST((julianday('now') - 2440587.5) * 86400000 AS BIGINT)",
+ROWS_TABLE: Final = "kraft_outbox"
+CHANNEL: Final = "kraft_outbox"
+BELL_LOCK: Final = 0x4B524146
+"""With the table's id, it names the advisory lock of a sleeping relay."""
+FIRST_SEQUENCE: Final = 1
+"""The sequence before a writer's first batch with rows."""
+NEW_WRITER: Final[dict[Dialect, str]] = {
+    "postgresql": "'outbox-' || md5(CAST(gen_random_uuid() AS TEXT))",
+    "sqlite": "'outbox-' || lower(hex(randomblob(16)))",
 }
-"""The present time in ms since 1970. Only the database's clock is used, so those of the relays need not agree."""
-_TYPES: Final[dict[Dialect, dict[str, str]]] = {
-    "postgresql": {"counter": "BIGSERIAL", "number": "BIGINT", "text": "TEXT", "bytes": "BYTEA"},
-    "sqlite": {"counter": "INTEGER", "number": "BIGINT", "text": "TEXT", "bytes": "BLOB"},
+FIRST_RELAY_ROW: Final[dict[Dialect, str]] = {
+    dialect: f"""INSERT INTO {{schema}}kraft_outbox_relay AS relay (id, writer, sequence, claimed_ms)
+VALUES (1, {writer}, {FIRST_SEQUENCE}, 0)
+ON CONFLICT (id) DO UPDATE SET writer = coalesce(relay.writer, excluded.writer),
+    claimed_ms = CASE WHEN relay.writer IS NULL THEN 0 ELSE relay.claimed_ms END"""
+    for dialect, writer in NEW_WRITER.items()
 }
+"""It draws the writer's name if there is none. So each backup has the name that later batches use."""
+
+# A row with a key gets its final number at the commit, and so after all locks for which its transaction has waited.
+# - The row is found by its place, because an index would make SERIALIZABLE transactions fail.
+# - A row with a number that the sequence has not reached comes from a dump, and keeps that number.
+# - A transaction that notifies can't be prepared for a two-phase commit. `bell.py` explains the lock.
+_AT_COMMIT: Final = f"""
+DECLARE
+    own_table text = CAST(TG_RELID AS regclass);
+BEGIN
+    IF NEW.key IS NOT NULL
+        AND NEW.number <= pg_sequence_last_value(CAST(pg_get_serial_sequence(own_table, 'number') AS regclass)) THEN
+        EXECUTE 'UPDATE ' || own_table || ' SET number = DEFAULT WHERE ctid = $1' USING NEW.ctid;
+    END IF;
+    IF NOT pg_try_advisory_xact_lock_shared({BELL_LOCK}, CAST(TG_RELID AS int))
+        AND (current_setting('max_prepared_transactions') = '0' OR current_query() ~* '^ *commit') THEN
+        NOTIFY {CHANNEL};
+    END IF;
+    RETURN NULL;
+END"""
 
 
-class _Column(NamedTuple):
-    name: str
-    kind: Literal["counter", "number", "text", "bytes"]
-    is_nullable: bool = False
+def _without_semicolons(body: str) -> str:
+    """Return the body as a literal. Drivers that take one statement at a time need `tables_sql` split at semicolons."""
+    return "E'" + body.replace("'", "''").replace(";", r"\073") + "'"
 
 
-class _Index(NamedTuple):
-    name: str
-    columns: tuple[str, ...]
-    where: str | None = None
-    is_unique: bool = False
-
-
-class _Table(NamedTuple):
-    name: str
-    columns: tuple[_Column, ...]
-    """The first column is the primary key."""
-    indexes: tuple[_Index, ...] = ()
-
-
-TABLES: Final = (
-    _Table(
-        "kraft_outbox",  # the rows that the cluster does not have yet
-        (
-            _Column("number", "counter"),  # the order of the inserts
-            _Column("id", "text"),  # random, and also in a header of the record
-            _Column("status", "text"),  # delayed, waiting, claimed, blocked, refused or in_doubt
-            _Column("due_ms", "number"),  # the time of the insert, or the end of the row's delay
-            _Column("topic", "text"),
-            _Column("key", "bytes", is_nullable=True),
-            _Column("key_hash", "number", is_nullable=True),  # of topic and key, since a key can be too long to index
-            _Column("value", "bytes", is_nullable=True),
-            _Column("details", "text"),  # `rows.Details` as JSON
-            _Column("error", "text", is_nullable=True),
-        ),
-        (
-            _Index("kraft_outbox_id", ("id",), is_unique=True),
-            _Index("kraft_outbox_status", ("status", "number")),
-            _Index("kraft_outbox_delayed", ("due_ms",), "status = 'delayed'"),
-            _Index("kraft_outbox_failed", ("key_hash", "number"), "status IN ('refused', 'in_doubt')"),
-        ),
-    ),
-    _Table(
-        "kraft_outbox_jobs",  # the jobs that have left the first table lately
-        (
-            _Column("id", "text"),
-            _Column("queue", "text"),  # empty if the job was dropped as a row
-            _Column("ref", "text", is_nullable=True),  # null if the job was cancelled or dropped as a row
-            _Column("left_ms", "number"),
-        ),
-        (_Index("kraft_outbox_jobs_left", ("left_ms",)),),
-    ),
-    _Table(
-        "kraft_outbox_relay",  # one row, about the last batch
-        (
-            _Column("id", "number"),
-            _Column("writer", "text", is_nullable=True),
-            _Column("sequence", "number"),
-            _Column("claim", "text", is_nullable=True),  # random, and null once the batch's outcome is stored
-            _Column("claimed_ms", "number"),
-            _Column("schema_versions", "text", is_nullable=True),  # JSON: the version of each subject for this batch
-        ),
+TRIGGER: Final = Trigger(
+    "kraft_outbox_commit",
+    (
+        # With its owner's permissions, the function needs none of the writer.
+        f"""CREATE OR REPLACE FUNCTION {{schema}}kraft_outbox_commit() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS {_without_semicolons(_AT_COMMIT)}""",
+        "REVOKE ALL ON FUNCTION {schema}kraft_outbox_commit() FROM PUBLIC",
+        "DROP TRIGGER IF EXISTS kraft_outbox_commit ON {schema}kraft_outbox",
+        """CREATE CONSTRAINT TRIGGER kraft_outbox_commit AFTER INSERT ON {schema}kraft_outbox INITIALLY DEFERRED
+FOR EACH ROW EXECUTE FUNCTION {schema}kraft_outbox_commit()""",
     ),
 )
 
-
-def check_dialect(name: str) -> Dialect:
-    """Return the name of a database's kind, or raise ValueError if the outbox does not support it."""
-    for dialect in NOW_MS:
-        if dialect == name:
-            return dialect
-    raise ValueError(f"the outbox works with 'postgresql' and 'sqlite', not with {name!r}")
-
-
-def create_statements(dialect: Dialect) -> list[str]:
-    """Return the statements that create the tables and their indexes, unless they exist."""
-    statements = []
-    for table in TABLES:
-        columns = [
-            f"{column.name} {_TYPES[dialect][column.kind]}{'' if column.is_nullable else ' NOT NULL'}"
-            for column in table.columns
-        ]
-        lines = ",\n    ".join([*columns, f"PRIMARY KEY ({table.columns[0].name})"])
-        statements.append(f"CREATE TABLE IF NOT EXISTS {table.name} (\n    {lines}\n)")
-        for index in table.indexes:
-            kind = "UNIQUE INDEX" if index.is_unique else "INDEX"
-            where = "" if index.where is None else f" WHERE {index.where}"
-            target = f"{table.name} ({', '.join(index.columns)})"
-            statements.append(f"CREATE {kind} IF NOT EXISTS {index.name} ON {target}{where}")
-    return statements
-
-
-def add_to_metadata(metadata: sqlalchemy.MetaData) -> None:
-    """Define the tables in SQLAlchemy's `metadata`."""
-    import sqlalchemy as sa  # noqa: PLC0415 - it is optional
-
-    types: dict[str, sa.types.TypeEngine[Any]] = {
-        "counter": sa.BigInteger().with_variant(sa.Integer(), "sqlite"),
-        "number": sa.BigInteger(),
-        "text": sa.Text(),
-        "bytes": sa.LargeBinary(),
-    }
-    for table in TABLES:
-        columns = [
-            sa.Column(name, types[kind], nullable=is_nullable, autoincrement=kind == "counter")
-            for name, kind, is_nullable in table.columns
-        ]
-        indexes = []
-        for index in table.indexes:
-            where = None if index.where is None else sa.text(index.where)
-            indexes.append(
-                sa.Index(index.name, *index.columns, unique=index.is_unique, postgresql_where=where, sqlite_where=where)
-            )
-        primary_key = sa.PrimaryKeyConstraint(table.columns[0].name)
-        # The statements name no schema, so the tables must not go to the default schema of the application's metadata.
-        sa.Table(table.name, metadata, *columns, primary_key, *indexes, schema=sa.BLANK_SCHEMA)
+TABLES: Final = (
+    Table(
+        ROWS_TABLE,  # the rows that the cluster does not have yet
+        (
+            Column("number", "counter"),  # the order in which waiting rows leave
+            Column("id", "text"),  # random, and also in a header of the record
+            Column("status", "text"),  # delayed, waiting, claimed, blocked, refused or in_doubt
+            Column("due_ms", "number"),  # the time of the insert, or the end of the row's delay
+            Column("topic", "text"),
+            Column("key", "bytes", is_nullable=True),
+            Column("key_hash", "number", is_nullable=True),  # of topic and key, since a key can be too long to index
+            Column("value", "bytes", is_nullable=True),
+            Column("details", "text"),  # `rows.Details` as JSON, with the version of the row's schema
+            Column("error", "text", is_nullable=True),
+        ),
+        (
+            Index("kraft_outbox_id", ("id",), is_unique=True),
+            Index("kraft_outbox_status", ("status", "number")),
+            Index("kraft_outbox_due", ("due_ms", "number"), "status = 'delayed'", replaces="kraft_outbox_delayed"),
+            Index("kraft_outbox_failed", ("key_hash", "number"), "status IN ('refused', 'in_doubt')"),
+            Index("kraft_outbox_topics", ("topic", "number"), "status = 'waiting'"),
+        ),
+        TRIGGER,
+    ),
+    Table(
+        "kraft_outbox_jobs",  # the jobs that have left the first table lately
+        (
+            Column("id", "text"),
+            Column("queue", "text"),  # empty if the job was dropped as a row
+            Column("ref", "text", is_nullable=True),  # null if the job was cancelled or dropped as a row
+            Column("left_ms", "number"),
+        ),
+        (Index("kraft_outbox_jobs_left", ("left_ms",)),),
+    ),
+    Table(
+        "kraft_outbox_relay",  # one row, about the last batch
+        (
+            Column("id", "number"),
+            Column("writer", "text", is_nullable=True),
+            Column("sequence", "number"),
+            Column("claim", "text", is_nullable=True),  # random, and null once the batch's outcome is stored
+            Column("claimed_ms", "number"),  # 0 while no relay has used the writer
+            Column("schema_versions", "text", is_nullable=True),  # JSON: the version of each subject for this batch
+        ),
+        first_row=FIRST_RELAY_ROW,
+    ),
+    Table(
+        "kraft_outbox_refusals",  # the rows of the first table that a schema has refused
+        (
+            Column("id", "text"),
+            Column("subject", "text"),
+            Column("version", "number"),  # the subject's latest version at that time, or 0 if it had none
+        ),
+        (Index("kraft_outbox_refusals_subject", ("subject", "version")),),
+    ),
+)

@@ -70,7 +70,7 @@ async def test_async_sessions_and_connections_insert_and_the_relay_ends_with_its
         await asyncio.wait([relay])
         status = await outbox.astatus()
         await async_engine.dispose()
-    first, second = kraft_client.read(topic)
+    first, second = sorted(kraft_client.read(topic), key=lambda record: record.value)  # the first had a time
     assert (first.text, second.json()["id"], status.waiting_count) == ("first", job.id, 0)
 
 
@@ -113,7 +113,7 @@ def test_the_tables_work_in_each_form(engine, kraft_client, topic, form):
     outbox = Outbox(engine, client=kraft_client)
     with engine.begin() as tx:
         outbox.send(tx, topic, "tea", key="alice")
-    assert outbox.relay(drain=True) == 1
+    assert (outbox.relay(drain=True), outbox.status().needs_upgrade) == (1, False)
 
 
 def test_mistakes_are_refused_before_any_insert(sqlite_engine):

@@ -1,4 +1,4 @@
-"""Removes the outbox's rows from an error of the database (N3).
+"""Removes a statement's rows from an error of the database (N3).
 
 The error stays the same object with the same class and code, because applications catch it to retry.
 """
@@ -17,9 +17,8 @@ def without_rows() -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        chain = list(_causes(error))
-        quotes_value = any(_sqlstate(cause).startswith(_DATA_EXCEPTION) for cause in chain)
-        for cause in chain:
+        quotes_value = any(code.startswith(_DATA_EXCEPTION) for code in sqlstates(error))
+        for cause in _causes(error):
             _remove_rows(cause, quotes_value=quotes_value)
         raise
 
@@ -31,8 +30,10 @@ def _causes(error: BaseException | None) -> Iterator[BaseException]:
         error = error.__cause__
 
 
-def _sqlstate(error: BaseException) -> str:
-    return getattr(error, "sqlstate", None) or getattr(error, "pgcode", None) or ""
+def sqlstates(error: BaseException) -> set[str]:
+    """Return PostgreSQL's codes in the error and in the driver's errors that it wraps."""
+    codes = (getattr(cause, "sqlstate", None) or getattr(cause, "pgcode", None) for cause in _causes(error))
+    return {code for code in codes if code}
 
 
 def _remove_rows(error: Any, *, quotes_value: bool) -> None:
