@@ -238,8 +238,8 @@ def describe(*, names: tuple[str, ...], members: bool, state: bool, as_kafka: bo
 
     CURRENT-OFFSET is the next offset to read. LAG counts the offsets from there on, and is 0 if none of them has a
     readable record. OLDEST is the age of the first unread record, and STALLED is how long the committed offset has
-    stood still while records waited. Without a commit, LAG counts from where the consumer began. "-" means unknown, and
-    ">=" at least. If a partition's leader does not respond, the command names it and exits with 5.
+    stood still while records waited. "-" means unknown. ">=" means at least, because a Kafka consumer without a commit
+    may have begun anywhere. If a partition's leader does not respond, the command names it and exits with 5.
 
     For a share group (a queue), the table counts jobs. LAG counts the unfinished jobs, and OLDEST is the age of the
     first of them. LONGEST-RUN is how long the oldest running job has run, which reveals a stuck job. DEAD counts the
@@ -324,7 +324,8 @@ def _name_stuck(invocation: Invocation, rows: Sequence[ConsumerLagData]) -> None
     stuck = [row for row in rows if row.get("stuck_offset") is not None]
     for row in stuck[:STUCK_NAMED_MAX]:
         name = printable(row["consumer_group_id"])
-        invocation.notice(f"Group '{name}' is stuck in {name_of(row)} at offset {row['stuck_offset']}.")
+        place = "at or before" if row["is_lower_bound"] else "at"
+        invocation.notice(f"Group '{name}' is stuck in {name_of(row)} {place} offset {row['stuck_offset']}.")
     if more_count := len(stuck[STUCK_NAMED_MAX:]):
         invocation.notice(f"--format json has the stuck_offset of {count(more_count, 'more partition')}.")
     unattended = Counter(row["consumer_group_id"] for row in rows if row.get("is_unattended"))

@@ -12,6 +12,7 @@ from typing import Any
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now
+from broker.coordination.versioned import decode_versioned
 from broker.groups.classic.departures import departure_tombstones
 from broker.groups.classic.group import ClassicGroup
 from broker.groups.classic.member import Joining
@@ -24,7 +25,15 @@ from broker.groups.kind import KindRecord, kind_record
 from broker.groups.kinds import KINDS, read_kind_record
 from broker.groups.log_losses import LogLoss
 from broker.groups.offset_store import OffsetStore
-from broker.groups.records import GroupRecord, OffsetRecord, read_departure, read_record
+from broker.groups.records import (
+    GoneServiceValue,
+    GroupRecord,
+    OffsetRecord,
+    gone_service_record,
+    read_departure,
+    read_gone_service,
+    read_record,
+)
 from broker.groups.share.coordinator import ShareCoordinator
 from metadata.image import Image
 from wire.errors import ErrorCode
@@ -48,6 +57,7 @@ class GroupCoordinator:
         self.offsets = OffsetStore(self.context, new_group=self._new)
         self.consumers = ConsumerRequests(self.context)
         self.shares = ShareCoordinator(self.context)
+        self.gone_services: dict[str, GoneServiceValue] = {}
 
     # ---- members that use the classic protocol
 
@@ -142,6 +152,21 @@ class GroupCoordinator:
         self.offsets.log_losses.restarts[group_id] += 1
         self.offsets.move_to_losses(self.groups[group_id], losses)
 
+    # ---- services that are gone
+
+    def store_gone_service(self, group_id: str, value: GoneServiceValue | None) -> None:
+        """Write the record of a service that is gone, or with None delete it."""
+
+        def put(wanted: GoneServiceValue | None) -> None:
+            if wanted is None:
+                self.gone_services.pop(group_id, None)
+            else:
+                self.gone_services[group_id] = wanted
+
+        former = self.gone_services.get(group_id)
+        put(value)
+        self.context.journal.write([gone_service_record(group_id, value)], undo=lambda _: put(former))
+
     # ---- time
 
     def expire(self, now: Now) -> None:
@@ -168,6 +193,8 @@ class GroupCoordinator:
             group.restore(record.value)
         elif (departure := read_departure(key)) is not None:
             self._departed.setdefault(departure.group_id, []).append(departure.member_id)
+        elif (service := read_gone_service(key)) is not None:
+            self.gone_services[service.group_id] = decode_versioned(GoneServiceValue, value)
         elif (found := read_kind_record(key, value)) is not None:
             position, other = found
             self._loaded.setdefault(other.key.group_id, {}).setdefault(position, []).append(other)

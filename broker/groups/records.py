@@ -25,6 +25,7 @@ from wire.schema import NEVER, NO_UUID, Int32, Int64, Message, Versions, between
 OFFSET_KEY_VERSION: Final = 1
 GROUP_KEY_VERSION: Final = 2
 DEPARTURE_TYPE: Final = 1100
+GONE_SERVICE_TYPE: Final = 1101
 OFFSET_VALUE_VERSION: Final = 3
 OFFSET_VALUE_VERSION_WITH_EXPIRY: Final = 1
 OFFSET_VALUE_VERSION_WITH_TAGS: Final = 4
@@ -111,6 +112,26 @@ class DepartureValue(Message, frozen=True):
     wire_versions: ClassVar = Versions(0, 0, flexible_from=0)
 
 
+class GoneServiceKey(Message, frozen=True):
+    """Names a service without members, so that a restart of all nodes keeps its notice (G8, metadata version 17).
+
+    The record outlasts the group, which expires if it is empty and has no commit. `lag/watch.py` writes and deletes it.
+    """
+
+    wire_versions: ClassVar = Versions(GONE_SERVICE_TYPE, GONE_SERVICE_TYPE, flexible_from=NEVER)
+
+    group_id: str = ""
+
+
+class GoneServiceValue(Message, frozen=True):
+    wire_versions: ClassVar = Versions(0, 0, flexible_from=0)
+
+    stored_at_ms: Int64 = 0
+    """The wall time from which the durations in `content` count."""
+    content: bytes = b""
+    """A `ServiceCopy` of `lag/watched_group.py`, as MessagePack."""
+
+
 class OffsetRecord(NamedTuple):
     """A decoded record with a group's offset for one partition. `committed` is None if the record deletes it."""
 
@@ -190,6 +211,17 @@ def read_record(key: bytes | None, value: bytes | None) -> OffsetRecord | GroupR
 def read_departure(key: bytes) -> DepartureKey | None:
     """Decode the key of a departure, and return None for any other key. Raises DecodeError."""
     return decode_versioned(DepartureKey, key) if version_of(key) == DEPARTURE_TYPE else None
+
+
+def gone_service_record(group_id: str, value: GoneServiceValue | None) -> LogRecord:
+    """Return the log record for a service that is gone, or its tombstone if `value` is None."""
+    key = encode_versioned(GoneServiceKey(group_id), GONE_SERVICE_TYPE)
+    return LogRecord(key, None if value is None else encode_versioned(value, 0))
+
+
+def read_gone_service(key: bytes) -> GoneServiceKey | None:
+    """Decode the key of a gone service, and return None for any other key. Raises DecodeError."""
+    return decode_versioned(GoneServiceKey, key) if version_of(key) == GONE_SERVICE_TYPE else None
 
 
 def _committed(value: OffsetCommitValue) -> CommittedOffset:

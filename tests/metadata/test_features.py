@@ -27,7 +27,7 @@ RELEASED = {
         RENEWING_ACQUIRES
     """,
     17: """
-        FREED_DEDUPLICATION_IDS KNOWN_OUTCOMES
+        FREED_DEDUPLICATION_IDS KNOWN_OUTCOMES STORED_SERVICES
     """,
 }
 DECLARED = {name: version for name, version in vars(features).items() if name.isupper()}

@@ -485,10 +485,9 @@ class ConsumerInstance:
 
     def _note_start(self, partition: TopicPartition) -> None:
         """Say where this instance begins without a commit, so that the coordinator knows which records wait for it."""
-        node = self._context.node
-        if (key := self._topic_id_and_partition(partition)) is not None:
-            start_offsets = node.coordinators.standstill_watch.unread_records.start_offsets
-            start_offsets.note(*key, self.instance_id, self.positions[partition], node.clock.monotonic_ms())
+        reader = self.instance_id if self._membership is None else self._membership.member_id
+        watch = self._context.node.coordinators.standstill_watch
+        watch.note_start(self.group_id, partition, reader, self.positions[partition])
 
     async def _commit_starts(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, ApiError]:
         """Commit the start of each of these partitions that has no committed offset. Return the errors.

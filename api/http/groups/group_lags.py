@@ -1,8 +1,8 @@
 """The routes for a group's lag, which compares each partition's committed offset with its high watermark.
 
 The lag is the number of offsets from the committed offset to the high watermark, and 0 if those offsets have no
-readable record. Without a commit it counts from where the consumer has begun. An unknown lag is null, and never 0. That
-start, the lag in time and the list of a group's partitions come from `broker/groups/lag/`. The lag of a share group is
+readable record. Without a commit it is usually only a minimum. An unknown lag is null, and never 0. That minimum,
+the lag in time and the list of a group's partitions come from `broker/groups/lag/`. The lag of a share group is
 the number of its unfinished records.
 """
 
@@ -62,8 +62,8 @@ class ConsumerLagData(Resource, tag="KafkaConsumerLag"):
     lag: int | None
     """The number of offsets from `current_offset` to `log_end_offset`, or null if it is unknown.
 
-    Without a commit, it counts from where the consumer has begun. It is 0 if none of these offsets has a readable
-    record, as when only the marker of a transaction is left.
+    It is 0 if none of these offsets has a readable record, as when only the marker of a transaction is left. Without a
+    commit, it counts from an HTTP consumer's start, or else from the assignment of the partition.
     """
     is_lower_bound: bool
     """Whether more records may wait than `lag` says, because nothing is committed and the start is unknown."""

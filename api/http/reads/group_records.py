@@ -9,7 +9,14 @@ from broker.groups.group import CONSUMER
 from broker.groups.kind import KindRecord
 from broker.groups.kinds import read_kind_record
 from broker.groups.offsets import CommittedOffset
-from broker.groups.records import GroupMetadataValue, MemberMetadata, OffsetRecord, read_departure, read_record
+from broker.groups.records import (
+    GroupMetadataValue,
+    MemberMetadata,
+    OffsetRecord,
+    read_departure,
+    read_gone_service,
+    read_record,
+)
 from wire.codec import DecodeError
 from wire.record_batch import Record
 
@@ -19,8 +26,8 @@ _encode: Final = msgspec.json.Encoder().encode
 def decode_group_record(record: Record) -> Record:
     """Return the record with its key and value converted to JSON, or unchanged if Kraft can't decode it."""
     try:
-        if (departure := read_departure(record.key or b"")) is not None:
-            return _decode_kind(record, KindRecord(departure, None if record.value is None else {}))
+        if (own_key := read_departure(record.key or b"") or read_gone_service(record.key or b"")) is not None:
+            return _decode_kind(record, KindRecord(own_key, None if record.value is None else {}))
         known = read_record(record.key, record.value)
         other = read_kind_record(record.key or b"", record.value) if known is None else None
     except DecodeError:

@@ -4,6 +4,5 @@
 - `presence.py` decides whether a group is a service, and which topics it has left.
 - `watch.py` drives them at the coordinator, and `notices.py` has its texts.
 - `unread_records.py` finds the first unread record at the partition's leader.
-- `start_offsets.py` remembers where the consumers without a commit have begun.
 - `copies.py` keeps the measured times on the other brokers, for the group's next coordinator.
 """

@@ -3,6 +3,7 @@
 A coordinator sends its standstills after each round, and its successor recalls the newest copy. They are not written to
 the offsets topic, where a stored time would depend on the wall clocks of two nodes, and a stored duration would need
 constant writes. So the times begin again if all brokers stop at once, when no consumer can commit anyway.
+Only a service that is gone is stored too, because it gives no further sign.
 """
 
 import asyncio

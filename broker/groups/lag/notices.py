@@ -14,10 +14,14 @@ def stuck_text(group_id: str, partition: TopicPartition, standstill: Standstill,
     topic, index = partition
     offset = standstill.unread_offset
     commit = "its first commit" if standstill.committed is None else "its commit to move"
+    place = f"at or before offset {offset}"
+    advice = "read the consumer's log"
+    if standstill.start_offset is not None:
+        place = f"at offset {offset}"
+        advice += f", and look at the record with `kraft consume {topic} -p {index} -o {offset} -n 1`"
     return (
-        f"group {group_id[:GROUP_ID_SHOWN_MAX]!r} is stuck in {topic}-{index} at offset {offset}{_others(count)}: "
-        f"records have waited {_duration(standstill.attended_ms(now_ms))} for {commit}; read the consumer's log, and "
-        f"look at the record with `kraft consume {topic} -p {index} -o {offset} -n 1`"
+        f"group {group_id[:GROUP_ID_SHOWN_MAX]!r} is stuck in {topic}-{index} {place}{_others(count)}: "
+        f"records have waited {_duration(standstill.attended_ms(now_ms))} for {commit}; {advice}"
     )
 
 

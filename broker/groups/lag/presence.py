@@ -7,7 +7,7 @@ members is *gone* (G8). So a nightly job is taken for a service at most after it
 A group has *left* a topic in which it has had neither a subscriber nor a commit for `LONG_IDLE_MS`.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from itertools import pairwise
 from typing import Final, NamedTuple
 from uuid import UUID
@@ -37,7 +37,7 @@ class PresenceCopy(Struct, frozen=True, array_like=True, gc=False):
     last_topics: list[str]
     subscribed_at_ms: dict[str, int]
     starts: list[tuple[UUID, int, int]]
-    """The topic id, the partition and the offset, wherever a consumer without a commit is known to have begun."""
+    """It is never read, and only keeps its place in the array."""
 
 
 class Presence:
@@ -113,6 +113,10 @@ class Presence:
             return False
         return self._reported_ms is None or now_ms - self._reported_ms < DAY_MS
 
+    @property
+    def is_reported(self) -> bool:
+        return self._reported_ms is not None
+
     def note_report(self, now_ms: float) -> None:
         if self._reported_ms is None:
             self._reported_ms = now_ms
@@ -144,7 +148,7 @@ class Presence:
 
     # ---- copies
 
-    def copy(self, starts: Iterable[tuple[UUID, int, int]], now_ms: float) -> PresenceCopy | None:
+    def copy(self, now_ms: float) -> PresenceCopy | None:
         """Return what the next coordinator needs, or None if the group never had a member."""
         if not self._marks:
             return None
@@ -155,7 +159,7 @@ class Presence:
             reported_ms=None if self._reported_ms is None else round(self._reported_ms - now_ms),
             last_topics=list(self.last_topics),
             subscribed_at_ms=self._subscribed_at_ms,
-            starts=list(starts),
+            starts=[],
         )
 
     def restore(self, copy: PresenceCopy, copied_ms: float) -> None:

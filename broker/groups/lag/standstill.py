@@ -3,10 +3,11 @@
 There are two times. The *stalled* time runs whenever readable records wait. The *attended* time runs only while a
 consumer has the partition too, and decides whether the partition is stuck. So a nightly job is not stuck when it starts
 with a day's backlog. Members that crash and rejoin are away most of the time, so an absence of up to `ABSENCE_MS`
-counts as attended once a consumer is back, and at once after `RETURNS_MIN` returns. A consumer that hangs in one record
-drops out of its group after `max.poll.interval.ms`, and never comes back. So the time also runs on after a consumer was
-present without a break, and without progress, for `HUNG_MS`.
-A longer timeout of the group lengthens that time in proportion.
+counts as attended once a consumer is back. A consumer that hangs in one record drops out of its group after
+`max.poll.interval.ms`, and never comes back. So the time runs on without a consumer once it has reached `HUNG_MS`.
+
+Without a commit, only an HTTP consumer tells its coordinator where it begins. For any other consumer, only the records
+that have come after its assignment are known to wait.
 
 Invariant (G8): both times are differences of the monotonic clock between observations. No timestamp of a record or a
 commit enters them, so neither do old records, a commit that repeats its offset, or a wrong wall clock.
@@ -27,10 +28,6 @@ HUNG_MS: Final = 240_000
 """A little less than the default `max.poll.interval.ms` of Kafka's clients, which is 5 minutes."""
 HUNG_SHARE: Final = 4 / 15
 """The part of a longer timeout that takes the place of `HUNG_MS`."""
-BREAK_MS: Final = 90_000
-"""Two sights of a consumer that are further apart have a break between them. It exceeds the pause between rounds."""
-RETURNS_MIN: Final = 2
-"""After so many returns without progress, a consumer is taken to keep crashing."""
 HUNG_ABSENCE_MS: Final = 86_400_000
 """How long a partition stays stuck after its consumer has hung and left."""
 AHEAD_MS_MAX: Final = 60_000
@@ -41,7 +38,7 @@ class Unread(Struct, frozen=True, array_like=True, gc=False):
     """What a leader has found from a group's position on."""
 
     position: int
-    """The committed offset, or the offset at which a consumer without a commit has begun."""
+    """The offset of the question, or the high watermark if the question had none."""
     waits: bool | None
     """Whether a readable record waits, or None if the leader can't say yet."""
     offset: int
@@ -50,25 +47,26 @@ class Unread(Struct, frozen=True, array_like=True, gc=False):
     log_version: tuple[int, int]
     """Changes whenever the log may have lost a record in its middle or at its end."""
     is_told: bool = False
-    """Whether `position` is where a node has told the consumer to begin."""
+    """It is never read, and only keeps its place in the array."""
     is_at_start: bool = False
     """Whether the log has no record before `position`."""
     searched_offset: int = 0
     """If `offset` is in remote storage: the local log has no readable record before this offset."""
-    high_watermark: int | None = None
-    """None from a leader of release 0.15.0."""
+    high_watermark: int = 0
 
 
 def total_lag(lags: Iterable[OffsetLag | None]) -> OffsetLag | None:
-    """Return the sum, or None if a partition has None because its leader has not responded."""
-    known_count = 0
-    is_lower_bound = False
+    """Return the sum, or None if a partition has None because its leader has not responded.
+
+    The sum over no partition is unknown, because the group may have read topics of which nothing is left to tell.
+    """
+    total = None
     for lag in lags:
         if lag is None:
             return None
-        known_count += lag.known_count
-        is_lower_bound |= lag.is_lower_bound
-    return OffsetLag(known_count, is_lower_bound)
+        former = total or OffsetLag()
+        total = OffsetLag(former.known_count + lag.known_count, former.is_lower_bound or lag.is_lower_bound)
+    return total or OffsetLag(is_lower_bound=True)
 
 
 class TimeLag(NamedTuple):
@@ -89,6 +87,7 @@ class StandstillCopy(Struct, frozen=True, array_like=True, gc=False):
     seen_ms: int
     absent_ms: int | None
     present_ms: int
+    """It is never read, and only keeps its place in the array, as does `returns_count`."""
     has_hung: bool
     returns_count: int = 0
 
@@ -100,15 +99,17 @@ class Standstill:
     topic_id: UUID
     committed: int | None
     position: int | None
-    """The committed offset. Without a commit it is where the consumer has begun, or None before the first response."""
+    """The committed offset. Without a commit, the partition's end at the first response after the assignment."""
+    reader: str | None = None
+    """Without a commit: the consumer that has last had the partition."""
+    is_start_chosen: bool = False
+    """Whether `position` is instead where this coordinator has let that consumer begin."""
     has_history: bool = False
     """Whether the partition was observed before the last observation. Otherwise records may have waited for long."""
     commit_timestamp_ms: int | None = None
     """It is only compared with the next one, to notice a consumer that commits without being a member."""
     recommitted_ms: float | None = None
     """When the same offset was last seen to be committed again."""
-    told_generation: int | None = None
-    """Without a commit: the group's generation in which the leader has named the consumer's start."""
     unread: Unread | None = None
     is_known: bool = False
     """Whether the last question got a response that says if records wait."""
@@ -117,11 +118,7 @@ class Standstill:
     attended_since_ms: float = 0.0
     attended_at_ms: float | None = None
     """When a consumer was last seen while records waited."""
-    present_since_ms: float = 0.0
-    """Since when a consumer had been seen without a break, at that time."""
     has_hung: bool = False
-    returns_count: int = 0
-    """How often a consumer has come back after a break while records waited."""
     high_watermark: int | None = None
     """None if the last question got no response."""
 
@@ -134,10 +131,8 @@ class Standstill:
         self.has_history = self.has_history or self.unread is not None
         self.unread = unread
         self.observed_ms = now_ms
-        # A consumer without a commit begins at a later offset after each deletion by retention. That is no progress.
-        has_moved = unread.position != self.position and not unread.is_at_start
         self.position = unread.position
-        if has_moved or unread.waits is False:
+        if unread.waits is False:
             self.waiting_since_ms = None
             self.attended_at_ms = None
         if not unread.waits:
@@ -150,15 +145,8 @@ class Standstill:
     def _attend(self, timeout_ms: int, now_ms: float) -> None:
         if not self.was_attended(now_ms):
             self.attended_since_ms = now_ms
-            self.present_since_ms = now_ms
-            self.has_hung = False
-            self.returns_count = 0
-        elif self.attended_at_ms is not None and now_ms - self.attended_at_ms > BREAK_MS:
-            self.present_since_ms = now_ms
-            self.returns_count += 1
         self.attended_at_ms = now_ms
-        if now_ms - self.present_since_ms >= max(HUNG_MS, HUNG_SHARE * timeout_ms):
-            self.has_hung = True
+        self.has_hung = self._seen_ms >= max(HUNG_MS, HUNG_SHARE * timeout_ms)
 
     def note_commit(self, commit_timestamp_ms: int, now_ms: float) -> bool:
         """Return whether a consumer keeps committing this offset. A single repetition may be an operator's seek."""
@@ -183,12 +171,10 @@ class Standstill:
 
     @property
     def start_offset(self) -> int | None:
-        """The offset from which the group reads, or None if it has no commit and nothing else tells."""
+        """The offset from which the group reads, or None if it has no commit and the partition has records."""
         if self.committed is not None:
             return self.committed
-        if self.told_generation is not None or (self.unread is not None and self.unread.is_at_start):
-            return self.position
-        return None
+        return self.position if self.is_start_chosen or self.may_lack_offset else None
 
     @property
     def stalled_ms(self) -> int:
@@ -219,8 +205,7 @@ class Standstill:
         """Return how long records have waited for a consumer that had the partition."""
         if not self.was_attended(now_ms):
             return 0
-        runs_on = self.has_hung or self.returns_count >= RETURNS_MIN
-        return round(now_ms - self.attended_since_ms) if runs_on else self._seen_ms
+        return round(now_ms - self.attended_since_ms) if self.has_hung else self._seen_ms
 
     def is_stuck(self, timeout_ms: int, now_ms: float) -> bool:
         """Whether records have waited for a consumer for `timeout_ms`. A timeout of -1 turns the check off."""
@@ -251,9 +236,8 @@ class Standstill:
             stalled_ms=round(now_ms - self.waiting_since_ms),
             seen_ms=self._seen_ms,
             absent_ms=None if self.attended_at_ms is None else round(now_ms - self.attended_at_ms),
-            present_ms=0 if self.attended_at_ms is None else round(self.attended_at_ms - self.present_since_ms),
+            present_ms=0,
             has_hung=self.has_hung,
-            returns_count=self.returns_count,
         )
 
 
@@ -268,7 +252,8 @@ def offset_lag(committed: int | None, high_watermark: int, standstill: Standstil
         return OffsetLag(0 if has_read_all else max(0, high_watermark - committed))
     if standstill is None or unread is None:
         return OffsetLag(is_lower_bound=True)
-    return OffsetLag(max(0, high_watermark - unread.offset), is_lower_bound=standstill.start_offset is None)
+    is_exact = standstill.is_start_chosen or (standstill.may_lack_offset and high_watermark <= unread.offset)
+    return OffsetLag(max(0, high_watermark - unread.offset), is_lower_bound=not is_exact)
 
 
 def restored(copy: StandstillCopy, copied_ms: float) -> Standstill:
@@ -278,7 +263,5 @@ def restored(copy: StandstillCopy, copied_ms: float) -> Standstill:
     if copy.absent_ms is not None:
         standstill.attended_at_ms = copied_ms - copy.absent_ms
         standstill.attended_since_ms = standstill.attended_at_ms - copy.seen_ms
-        standstill.present_since_ms = standstill.attended_at_ms - copy.present_ms
         standstill.has_hung = copy.has_hung
-        standstill.returns_count = copy.returns_count
     return standstill

@@ -21,7 +21,6 @@ from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import BrokerCall
 from broker.errors import OutcomeUnknownError
 from broker.groups.lag.standstill import Unread
-from broker.groups.lag.start_offsets import StartOffsets
 from broker.node_context import NodeContext
 from broker.replication.fetched import Fetched, visible_batches
 from broker.replication.replica import Replica
@@ -47,12 +46,10 @@ class Question(Struct, frozen=True, array_like=True, gc=False):
     position: int | None
     """The offset from which the group reads. None stands for the partition's present end."""
     previous: Unread | None
-    client_id: str | None
-    """If this client has lately asked the leader where to begin, that offset replaces `position`."""
-    was_told: bool
-    """Whether `position` was found in that way. A lower offset is then probably that of another program."""
+    client_id: str | None = None
+    was_told: bool = False
     told_offset: int | None = None
-    """Where that client has begun, if the coordinator knows it."""
+    """A leader ignores the last three fields. Its predecessors need the first two of them in the array."""
 
 
 class FindUnread(BrokerCall[list[Unread | None]], frozen=True):
@@ -66,7 +63,7 @@ OnResponse = Callable[[Unread | None], object]
 
 def end_question(topic_id: UUID, partition: int) -> Question:
     """Return a question whose response has the high watermark as `position`, and `is_at_start` if the log is empty."""
-    return Question(topic_id, partition, position=None, previous=None, client_id=None, was_told=False)
+    return Question(topic_id, partition, position=None, previous=None)
 
 
 class UnreadRecords:
@@ -75,7 +72,6 @@ class UnreadRecords:
     def __init__(self, node: NodeContext, calls: BrokerCalls) -> None:
         self._node = node
         self._calls = calls
-        self.start_offsets = StartOffsets()
         calls.incoming.serve(FindUnread, self._find_own, is_for_client=True)
 
     async def find(self, questions: Iterable[tuple[Question, OnResponse]]) -> None:
@@ -89,17 +85,9 @@ class UnreadRecords:
             if leader is None:
                 on_response(None)
             else:
-                told = self._told_offset(question)
-                asked = question if told is None else structs.replace(question, told_offset=told)
-                by_leader.setdefault(leader.broker_id, []).append((asked, on_response))
+                by_leader.setdefault(leader.broker_id, []).append((question, on_response))
             await pace.pause_if_due()
         await gather(self._ask(broker_id, asked) for broker_id, asked in by_leader.items())
-
-    def _told_offset(self, question: Question) -> int | None:
-        if question.client_id is None or question.told_offset is not None:
-            return question.told_offset
-        now_ms = self._node.clock.monotonic_ms()
-        return self.start_offsets.find(question.topic_id, question.partition, question.client_id, now_ms)
 
     async def _ask(self, broker_id: int, questions: list[tuple[Question, OnResponse]]) -> None:
         pace = Pace()
@@ -108,24 +96,12 @@ class UnreadRecords:
             responses = list[Unread | None]([None] * len(some))
             try:
                 if responds:
-                    responses = await self._call(broker_id, [question for question, _ in some])
+                    responses = await self._calls.call(broker_id, FindUnread([question for question, _ in some]))
             except (RefusedError, OutcomeUnknownError):
                 responds = False
             for (_, on_response), unread in zip(some, responses, strict=True):
                 on_response(unread)
             await pace.pause_if_due()
-
-    async def _call(self, broker_id: int, questions: list[Question]) -> list[Unread | None]:
-        responses = await self._calls.call(broker_id, FindUnread(questions))
-        if all(unread is None or unread.high_watermark is not None for unread in responses):
-            return responses
-        # A leader of release 0.15.0 names its high watermark only as the position of a question for the end.
-        for_ends = [end_question(question.topic_id, question.partition) for question in questions]
-        ends = await self._calls.call(broker_id, FindUnread(for_ends))
-        return [
-            None if unread is None or end is None else structs.replace(unread, high_watermark=end.position)
-            for unread, end in zip(responses, ends, strict=True)
-        ]
 
     async def _find_own(self, call: FindUnread) -> list[Unread | None]:
         pace = Pace()
@@ -148,12 +124,7 @@ class UnreadRecords:
 
     def _without_reading(self, replica: Replica, question: Question) -> Unread:
         """Return what is known without a read. If `waits` is None, a search must continue at `offset`."""
-        told = self._told_offset(question)
-        position = question.position
-        if told is not None:
-            position = max(told, position) if question.was_told and position is not None else told
-        if position is None:
-            position = replica.high_watermark
+        position = replica.high_watermark if question.position is None else question.position
         log_version = (replica.leader_epoch, replica.log.compaction.removals_count)
         offset = max(position, replica.earliest_offset)
         waits: bool | None = None
@@ -175,7 +146,6 @@ class UnreadRecords:
             offset,
             timestamp_ms,
             log_version,
-            is_told=told is not None,
             is_at_start=is_at_start,
             searched_offset=searched_offset,
             high_watermark=replica.high_watermark,

@@ -14,15 +14,19 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from msgspec import msgpack
+
 from broker.groups.group import GroupType
 from broker.groups.lag.copies import ShardCopy, StandstillCopies
 from broker.groups.lag.notices import gone_text, stuck_text
 from broker.groups.lag.presence import Presence
 from broker.groups.lag.standstill import TimeLag
 from broker.groups.lag.unread_records import UnreadRecords
-from broker.groups.lag.watched_group import WatchedGroup, readers_of, stuck_timeout_ms
+from broker.groups.lag.watched_group import ServiceCopy, WatchedGroup, readers_of, stuck_timeout_ms
+from broker.groups.records import GoneServiceValue
 from broker.health.conditions import Condition, Finding
 from broker.steps import Pace, sort
+from metadata import features
 from runtime.background.backoff import wait_for_event
 from wire.errors import RefusedError
 
@@ -154,6 +158,7 @@ class StandstillWatch:
         self._overdue = [
             (shard, name, watched) for shard, name, watched in observed if watched.stuck or watched.unattended
         ]
+        await self._store_gone_services(observed, pace)
         await self._send_copies(observed, pace)
         return pause_s
 
@@ -168,7 +173,9 @@ class StandstillWatch:
         pace = Pace()
         for shard in new:
             self._shards[shard] = {}
-            if (copy := copies.get(shard.replica.key[1])) is None:
+            copy = copies.get(shard.replica.key[1])
+            await self._restore_gone_services(shard, () if copy is None else copy.presences, pace)
+            if copy is None:
                 continue
             self._copied_partitions.add(copy.partition)
             for group_id in {*copy.groups, *copy.presences}:
@@ -177,6 +184,34 @@ class StandstillWatch:
                 watched = self._watched(shard, group_id)
                 for _ in watched.restore(standstills, presence, self._node.image, now_ms - copy.age_ms):
                     await pace.pause_if_due()
+                await pace.pause_if_due()
+
+    async def _restore_gone_services(self, shard: GroupShard, recalled_ids: Collection[str], pace: Pace) -> None:
+        """Continue from the stored copies of the services of which no broker has a newer copy in its memory."""
+        clock = self._node.clock
+        for group_id, value in list(shard.core.gone_services.items()):
+            if group_id not in recalled_ids:
+                stored = msgpack.decode(value.content, type=ServiceCopy)
+                stored_ms = clock.monotonic_ms() - max(0, clock.wall_ms() - value.stored_at_ms)
+                watched = self._watched(shard, group_id)
+                await pace.collect(watched.restore(stored.standstills, stored.presence, self._node.image, stored_ms))
+            await pace.pause_if_due()
+
+    async def _store_gone_services(self, observed: list[tuple[GroupShard, str, WatchedGroup]], pace: Pace) -> None:
+        """Store each service that is gone when its state changes, and delete the copies of all other groups."""
+        if self._node.image.cluster_metadata_version < features.STORED_SERVICES:
+            return
+        gone_ids = set()
+        for shard, group_id, watched in observed:
+            if (state := watched.gone_state(stuck_timeout_ms(group_id, self._node.image))) is not None:
+                gone_ids.add(group_id)
+                if state != watched.stored_state or group_id not in shard.core.gone_services:
+                    value = GoneServiceValue(self._node.clock.wall_ms(), msgpack.encode(watched.service_copy()))
+                    watched.stored_state = state if _store_service(shard, group_id, value) else None
+            await pace.pause_if_due()
+        for shard in self._shards:
+            for group_id in shard.core.gone_services.keys() - gone_ids:
+                _store_service(shard, group_id, None)
                 await pace.pause_if_due()
 
     async def _candidates(self, pace: Pace) -> list[tuple[GroupShard, str]]:
@@ -213,10 +248,17 @@ class StandstillWatch:
             if (watched := groups.pop(group_id, None)) is not None:
                 watched.keep_only(())
                 watched.presence = Presence()
+                self._is_due.set()  # the round deletes its stored copy
 
     def _on_offsets_deleted(self, group_id: str, topics: Collection[str]) -> None:
         if (watched := self._find(group_id)) is not None:
             watched.forget_topics(topics)
+
+    def note_start(self, group_id: str, partition: TopicPartition, reader: str, offset: int) -> None:
+        """Note where an HTTP consumer without a commit begins. `reader` is its member's id, or else its instance's."""
+        if (topic := self._node.image.topic(partition.topic)) is not None:
+            with suppress(RefusedError):
+                self._watched(self._groups.shard(group_id), group_id).note_start(partition, topic, reader, offset)
 
     async def _send_copies(self, observed: list[tuple[GroupShard, str, WatchedGroup]], pace: Pace) -> None:
         now_ms = self._node.clock.monotonic_ms()
@@ -230,11 +272,9 @@ class StandstillWatch:
         longest = await sort(waiting, key=lambda row: (-row[2].seen_ms, -row[2].stalled_ms))
         for shard, group_id, copied in longest[:COPIED_MAX]:
             copies[shard].groups.setdefault(group_id, []).append(copied)
-        room_count = COPIED_MAX
-        for shard, group_id, watched in observed:
-            if room_count > 0 and (presence := watched.copy_presence()) is not None:
+        for shard, group_id, watched in observed[:COPIED_MAX]:
+            if (presence := watched.presence.copy(now_ms)) is not None:
                 copies[shard].presences[group_id] = presence
-                room_count -= 1 + len(presence.starts)
             await pace.pause_if_due()
         filled = {copy.partition for copy in copies.values() if copy.groups or copy.presences}
         due = [
@@ -363,6 +403,13 @@ class StandstillWatch:
         describe_stuck = partial(stuck_text, now_ms=self._node.clock.monotonic_ms())
         yield from _notices(Condition.GROUP_STUCK, self.stuck_groups(), describe_stuck, "are stuck")
         yield from _notices(Condition.GROUP_GONE, self.gone_groups(), gone_text, "have no consumers any more")
+
+
+def _store_service(shard: GroupShard, group_id: str, value: GoneServiceValue | None) -> bool:
+    """Write or delete a service's copy, and return whether the log has taken that. The next round tries it again."""
+    if shard.leads and shard.can_write():
+        shard.execute(lambda core, _: core.store_gone_service(group_id, value))
+    return shard.core.gone_services.get(group_id) is value
 
 
 def _notices(

@@ -7,10 +7,11 @@ A partition is *attended* if one of these has happened since the last round:
 - A consumer keeps committing the same offset. That is the only sign of a Kafka consumer that is no member.
 """
 
-import math
 from collections.abc import Collection, Iterable, Iterator
 from functools import partial
 from typing import Final
+
+from msgspec import Struct
 
 from broker.clock import Clock
 from broker.groups.group import CONSUMER, Group, GroupState
@@ -22,24 +23,30 @@ from metadata.group_configs import CONSUMER_STUCK_TIMEOUT, GROUP_CONFIGS
 from metadata.image import Image, Topic
 from metadata.topic_configs import MIRROR_SOURCE
 
-STARTING_MS: Final = 90_000
-"""How long after a rebalance the leaders are asked where the consumers without a commit have begun."""
-EARLIER_GENERATION: Final = -2
-"""Stands for a generation that only an earlier coordinator has seen."""
+STORED_PARTITIONS_MAX: Final = 100
 
+GoneState = tuple[bool, frozenset[str]]
+"""Whether a service that is gone has been reported, and its topics."""
 Readers = dict[TopicPartition, str]
-"""The client id of the member that has each partition."""
+"""The id of the member or the instance that has each partition."""
+
+
+class ServiceCopy(Struct, frozen=True):
+    """What is stored of a service that is gone."""
+
+    presence: PresenceCopy
+    standstills: list[StandstillCopy]
 
 
 def readers_of(group: Group, image: Image) -> Iterator[tuple[TopicPartition, str]]:
-    """Yield each partition that a member has or is about to get, with that member's client id."""
+    """Yield each partition that a member has or is about to get, with that member's id."""
     members = list(group.members)
     if members and group.state is not GroupState.STABLE:
         for partition in partitions_of(list(group.topics_in_use() or ()), image):
-            yield partition, members[0].client_id
+            yield partition, members[0].member_id
     for member in members:
         for partition in list(group.assignment_of(member.member_id)):
-            yield partition, member.client_id
+            yield partition, member.member_id
 
 
 def partitions_of(topics: Iterable[str], image: Image) -> Iterator[TopicPartition]:
@@ -69,21 +76,20 @@ class WatchedGroup:
 
     __slots__ = (
         "_clock",
-        "_generation",
-        "_rebalanced_ms",
         "departed",
         "is_sampled",
         "left_topics",
         "presence",
         "standstills",
+        "stored_state",
         "stuck",
         "unattended",
     )
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._generation = -1
-        self._rebalanced_ms = -math.inf
+        self.stored_state: GoneState | None = None
+        """The `gone_state` of the copy that this coordinator has stored."""
         self.presence = Presence()
         self.is_sampled = True
         """False if the last round has left the group out. It then has only its presence."""
@@ -155,44 +161,49 @@ class WatchedGroup:
         timeout_ms: int,
     ) -> Iterator[tuple[Question, OnResponse]]:
         """Yield a question for the leader of each partition that exists, with the function that takes the response."""
-        if group is not None and group.generation_id != self._generation:
-            # A group that is only new to this coordinator has begun long ago, and others may have asked the leaders.
-            if self._generation >= 0 or self._clock.wall_ms() - group.state_since_ms <= STARTING_MS:
-                self._rebalanced_ms = self._clock.monotonic_ms()
-            self._generation = group.generation_id
-        is_starting = self._clock.monotonic_ms() - self._rebalanced_ms <= STARTING_MS
         for partition in partitions:
             topic = image.topic(partition.topic)
             if topic is None or not 0 <= partition.partition < len(topic.partitions):
                 self.standstills.pop(partition, None)
                 continue
             commit = commit_of(group, partition)
-            standstill = self._standstill_at(partition, topic, commit)
+            standstill = self._standstill_at(partition, topic, commit, readers.get(partition))
             is_attended = partition in readers
-            client_id = None
             if commit is not None:
                 is_repeated = standstill.note_commit(commit.commit_timestamp_ms, self._clock.monotonic_ms())
                 is_copied = MIRROR_SOURCE in topic.configs and not commit.is_own
                 is_attended = is_attended or (is_repeated and not is_copied)
-            elif is_starting and standstill.told_generation != self._generation:
-                client_id = readers.get(partition)
-            was_told = standstill.told_generation is not None
-            question = Question(
-                topic.topic_id, partition.partition, standstill.position, standstill.unread, client_id, was_told
-            )
+            question = Question(topic.topic_id, partition.partition, standstill.position, standstill.unread)
             former = self.standstills.setdefault(partition, standstill)
             yield (
                 question,
                 partial(self._observe, partition, former, standstill, is_attended=is_attended, timeout_ms=timeout_ms),
             )
 
-    def _standstill_at(self, partition: TopicPartition, topic: Topic, commit: CommittedOffset | None) -> Standstill:
-        """Return the partition's state, which is a new one if the commit has moved or the topic was recreated."""
+    def _standstill_at(
+        self, partition: TopicPartition, topic: Topic, commit: CommittedOffset | None, reader: str | None
+    ) -> Standstill:
+        """Return the partition's state, which is a new one if the commit has moved or the topic was recreated.
+
+        Without a commit it is also new for another consumer, which may skip the records that came before it. That does
+        not hold if records have lately waited for its predecessor, as when a consumer keeps crashing.
+        """
         committed = None if commit is None else commit.offset
         former = self.standstills.get(partition)
         if former is not None and (former.topic_id, former.committed) == (topic.topic_id, committed):
-            return former
-        return Standstill(topic.topic_id, committed, committed, has_history=former is not None)
+            if committed is not None or reader in (None, former.reader):
+                return former
+            if former.was_attended(self._clock.monotonic_ms()):
+                former.reader = reader
+                former.is_start_chosen = False
+                return former
+        return Standstill(topic.topic_id, committed, committed, reader, has_history=former is not None)
+
+    def note_start(self, partition: TopicPartition, topic: Topic, reader: str, offset: int) -> None:
+        """Note the offset at which this coordinator lets an HTTP consumer without a commit begin."""
+        standstill = self.standstills[partition] = self._standstill_at(partition, topic, None, reader)
+        standstill.position = offset
+        standstill.is_start_chosen = True
 
     def _observe(
         self,
@@ -207,8 +218,8 @@ class WatchedGroup:
         """Take a response. A new standstill replaces the former only now, so that the figures never have a gap."""
         if self.standstills.get(partition) is former:
             self.standstills[partition] = standstill
-        if unread is not None and unread.is_told:
-            standstill.told_generation = self._generation
+        if unread is not None and standstill.position not in (None, unread.position):
+            return  # `note_start` has named another position since the question
         standstill.observe(unread, is_attended=is_attended, timeout_ms=timeout_ms, now_ms=self._clock.monotonic_ms())
 
     # ---- verdicts (G8)
@@ -258,13 +269,20 @@ class WatchedGroup:
 
     # ---- copies
 
-    def copy_presence(self) -> PresenceCopy | None:
-        starts = (
-            (standstill.topic_id, partition.partition, standstill.position)
-            for partition, standstill in self.standstills.items()
-            if standstill.told_generation is not None and standstill.position is not None
-        )
-        return self.presence.copy(starts, self._clock.monotonic_ms())
+    def gone_state(self, timeout_ms: int) -> GoneState | None:
+        """Return what a stored `ServiceCopy` must agree with, or None unless the group is a service without members."""
+        if not self.presence.is_gone(timeout_ms, self._clock.monotonic_ms()):
+            return None
+        return self.presence.is_reported, frozenset(self.presence.last_topics)
+
+    def service_copy(self) -> ServiceCopy:
+        """Return the presence of a service that is gone, and the partitions in which records have waited longest."""
+        now_ms = self._clock.monotonic_ms()
+        presence = self.presence.copy(now_ms)
+        assert presence is not None, "a service has had members"
+        overdue = (*self.unattended, *self.stuck)[:STORED_PARTITIONS_MAX]
+        copies = (at.copy(key.partition, now_ms) for key in overdue if (at := self.standstills.get(key)) is not None)
+        return ServiceCopy(presence, list(filter(None, copies)))
 
     def restore(
         self, standstills: Iterable[StandstillCopy], presence: PresenceCopy | None, image: Image, copied_ms: float
@@ -274,12 +292,5 @@ class WatchedGroup:
             if (topic := image.topics.get(copy.topic_id)) is not None:
                 self.standstills[TopicPartition(topic.name, copy.partition)] = restored(copy, copied_ms)
             yield
-        if presence is None:
-            return
-        self.presence.restore(presence, copied_ms)
-        for topic_id, index, offset in presence.starts:
-            if (topic := image.topics.get(topic_id)) is not None:
-                unmoved = Standstill(topic_id, None, offset, has_history=True)
-                standstill = self.standstills.setdefault(TopicPartition(topic.name, index), unmoved)
-                standstill.told_generation = EARLIER_GENERATION
-            yield
+        if presence is not None:
+            self.presence.restore(presence, copied_ms)

@@ -254,7 +254,8 @@ const isLowerBound = (one) => one.is_lower_bound;
 /** The sum of the known lags, or null instead of a 0 that may be false. */
 function totalLag(lags) {
   const total = lags.reduce((sum, one) => sum + (one.lag ?? 0), 0);
-  return total === 0 && lags.some((one) => one.lag === null) ? null : total;
+  const isUnknown = lags.length === 0 || lags.some((one) => one.lag === null);
+  return total === 0 && isUnknown ? null : total;
 }
 
 /** The greatest age of the partitions' oldest records; null if a partition that is or may be behind has none. */
@@ -269,7 +270,8 @@ function oldestAge(lags) {
 function stuckNotice(lags) {
   const links = lags.slice(0, STUCK_NAMED_MAX).flatMap((one, index) => {
     const href = recordAddress(one.topic_name, one.partition_id, one.stuck_offset);
-    const text = `${one.topic_name}-${one.partition_id} at offset ${one.stuck_offset}`;
+    const place = one.is_lower_bound ? "at or before" : "at";
+    const text = `${one.topic_name}-${one.partition_id} ${place} offset ${one.stuck_offset}`;
     return [index > 0 ? ", " : "", element("a", { href }, text)];
   });
   const more = lags.length > STUCK_NAMED_MAX ? ` and ${count(lags.length - STUCK_NAMED_MAX)} more` : "";

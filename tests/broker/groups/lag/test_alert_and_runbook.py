@@ -94,13 +94,10 @@ def check_alert(folder, scrapes, firing):
 
 
 @pytest.mark.parametrize(
-    ("protocol", "has_commit"),
-    [
-        pytest.param("classic", True, marks=pytest.mark.regression),
-        pytest.param("consumer", False, marks=pytest.mark.long),
-    ],
+    "protocol",
+    [pytest.param("classic", marks=pytest.mark.regression), pytest.param("consumer", marks=pytest.mark.long)],
 )
-def test_the_alert_fires_until_the_runbook_has_skipped_the_record(tmp_path, protocol, has_commit):
+def test_the_alert_fires_until_the_runbook_has_skipped_the_record(tmp_path, protocol):
     describe, look, skip = re.findall(r"```sh\n(.*?)```", RUNBOOK, re.DOTALL)
     processed = set()
     with testing.cluster(3, settings={"offsets.topic.num.partitions": 3}) as cluster, cluster.client() as client:
@@ -108,8 +105,6 @@ def test_the_alert_fires_until_the_runbook_has_skipped_the_record(tmp_path, prot
         for partition in range(12):
             values = [*(b"%d" % number for number in range(666)), b"bad", b"after"] if partition == 7 else [b"x"]
             client.send_many("orders", [Message(value, partition=partition) for value in values])
-        if not has_commit:
-            shell(cluster, "kraft topic trim orders -p 7 --before 666 --yes")
         shell(cluster, "kraft group config billing -c consumer.stuck.timeout.ms=4s")
         scrapes = [scrape(cluster.nodes)]
 
@@ -123,7 +118,7 @@ def test_the_alert_fires_until_the_runbook_has_skipped_the_record(tmp_path, prot
         with billing(cluster, protocol, processed):
             wait_until(lambda: is_reported(scrape(cluster.nodes)), "a metric names the group")
             scrapes.append(scrape(cluster.nodes))
-            assert row()["current_offset"] == (666 if has_commit else None)
+            assert row()["current_offset"] == 666
             stuck_s = time.monotonic()
             first_id = client.api.get_consumer_group("billing")["coordinator_id"]
             cluster.kill(first_id)

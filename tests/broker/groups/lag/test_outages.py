@@ -9,6 +9,12 @@ from broker.groups.offsets import TopicPartition
 from tests.broker.groups.lag.world import DAY_S, HOUR_S, MINUTE_S, World
 
 TIMEOUT_S = 15 * MINUTE_S
+UNSEEN_OUTAGES = {
+    ("hangs", "at its start", "one record"),
+    ("crashes repeatedly", "at its start", "one record"),
+    ("crashes repeatedly", "before its first commit", "one record"),
+}
+"""There is no commit, and the only record was there when a consumer was first seen, which may have skipped it."""
 
 
 def steady(_now_s):
@@ -58,8 +64,13 @@ async def test_outage_is_reported_within_the_timeout_and_one_minute(failure, whe
     if when == "at its start" and failure in ("crashes once", "is scaled to zero"):
         assert world.reports == [], "a short job does the same"
         return
+    if (failure, when, kind) in UNSEEN_OUTAGES:
+        assert world.reports == []
+        return
     times = [at_s for at_s, _ in world.reports]
-    assert TIMEOUT_S - world.round_s <= times[0] - first_s <= TIMEOUT_S + MINUTE_S
+    # Without a commit, the time begins with the first record that comes while a consumer has the partition.
+    is_late = failure == "crashes repeatedly" and when in ("at its start", "before its first commit")
+    assert TIMEOUT_S - world.round_s <= times[0] - first_s <= TIMEOUT_S + MINUTE_S * (3 if is_late else 1)
     assert times[-1] == world.now_s
     if failure in ("crashes once", "is scaled to zero"):
         assert {condition for _, condition in world.reports} == {"group_gone"}
@@ -161,6 +172,7 @@ async def test_notice_ends_at_once_with_each_remedy(remedy):
     world.reports = []
     await world.run(HOUR_S, steady)
     assert world.reports == []
+    assert world.talk.successor().core.gone_services == {}
 
 
 @pytest.mark.parametrize("between", [lambda _: None, World.move_coordinator])
@@ -186,24 +198,56 @@ async def test_topic_is_left_seven_days_after_its_last_subscriber_and_raises_not
     assert (world.reports, world.talk.offset("t")) == ([], 1)
 
 
-async def test_known_start_outlasts_the_coordinator_and_an_unknown_one_is_never_0():
+async def test_lag_without_a_commit_is_at_least_what_came_after_the_assignment():
     world = World()
     world.ends["t"] = 7
     world.join(reads=False)
-    world.start = 7
-    await world.run(2 * MINUTE_S)
 
     async def lag():
         await world.run(world.round_s)
         found = world.watch.standstills_of("g")[TopicPartition("t", 0)].offset_lag
         return found.lag, found.is_lower_bound
 
-    world.move_coordinator()
-    assert await lag() == (0, False)
-    world.restart_all_nodes()
     assert await lag() == (None, True)
     world.ends["t"] = 10
     assert await lag() == (3, True)
+    world.move_coordinator()
+    assert await lag() == (3, True)
+
+
+async def test_consumer_without_a_commit_is_not_stuck_on_records_from_before_its_assignment():
+    world = World()
+    world.join(reads=False)
+    await world.run(MINUTE_S)
+    world.leave()
+    await world.run(MINUTE_S)
+    await world.run(MINUTE_S, steady)
+    world.join(reads=False)  # with `latest` it has nothing to read
+    await world.run(HOUR_S)
+    assert world.reports == []
+
+
+@pytest.mark.parametrize("restart_s", [10 * MINUTE_S, HOUR_S], ids=["before the first record", "while it is reported"])
+async def test_gone_service_outlasts_restarts_of_all_nodes_for_its_day_and_then_leaves_no_record(restart_s):
+    world = await gone_service()
+    first_s = world.now_s + 20 * MINUTE_S
+    traffic = traffic_of("one record", first_s)
+    await world.run(restart_s, traffic)
+    world.restart_all_nodes()
+    await world.run(12 * HOUR_S, traffic)
+    world.restart_all_nodes()
+    await world.run(DAY_S, traffic)
+    times = [at_s for at_s, _ in world.reports]
+    assert times == list(range(first_s + TIMEOUT_S, first_s + TIMEOUT_S + DAY_S, world.round_s))
+    assert world.talk.successor().core.gone_services == {}
+
+
+async def test_gone_service_is_not_stored_below_metadata_version_17():
+    world = await gone_service()
+    world.image.cluster_metadata_version = 16
+    await world.run(HOUR_S, steady)
+    assert world.reports
+    assert world.talk.successor().core.gone_services == {}
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -222,4 +266,4 @@ def test_verdict_follows_the_share_of_the_last_day_with_bounded_memory(seed):
             if not has_members and abs(share - 0.5) > 0.03:
                 assert presence.is_gone(1, 0) == (share > 0.5)
             minutes += [has_members] * chance.randint(1, longest[has_members])
-    assert len(presence.copy((), 0).marks) <= MARKS_MAX
+    assert len(presence.copy(0).marks) <= MARKS_MAX

@@ -5,7 +5,6 @@ from uuid import UUID
 import pytest
 
 from broker.groups.lag.standstill import Standstill, Unread, restored
-from broker.groups.lag.start_offsets import StartOffsets
 
 MINUTE_MS = 60_000
 DAY = 24 * 60
@@ -54,8 +53,8 @@ def test_a_consumer_that_hangs_and_drops_out_after_five_minutes_is_stuck_for_a_d
     assert stuck_minutes(range(2 * DAY), is_attended=lambda minute: minute <= 5) == list(range(15, DAY + 6))
 
 
-def test_two_short_runs_of_a_consumer_are_no_hang():
-    assert stuck_minutes(range(120), is_attended=lambda minute: minute in (0, 5)) == []
+def test_two_short_runs_within_four_minutes_are_no_hang():
+    assert stuck_minutes(range(120), is_attended=lambda minute: minute in (0, 3)) == []
 
 
 def test_a_group_with_a_long_timeout_may_be_stopped_long_after_a_commit():
@@ -102,12 +101,3 @@ def test_what_was_not_observed_is_unknown_and_not_zero():
     assert standstill.time_lag(now_ms=0, wall_ms=WALL_MS) == (7, None)
     standstill.observe(None, is_attended=True, timeout_ms=15 * MINUTE_MS, now_ms=1)
     assert standstill.time_lag(now_ms=1, wall_ms=WALL_MS) == (None, None)
-
-
-def test_a_client_that_asks_for_both_ends_counts_as_starting_at_the_later_one():
-    offsets = StartOffsets()
-    for offset in (9, 0):
-        offsets.note(TOPIC_ID, 0, "both", offset, 0)
-    offsets.note(TOPIC_ID, 0, "earliest", 0, 0)
-    assert [offsets.find(TOPIC_ID, 0, client, 1) for client in ("both", "earliest", "other")] == [9, 0, None]
-    assert offsets.find(TOPIC_ID, 0, "both", 10 * MINUTE_MS) is None

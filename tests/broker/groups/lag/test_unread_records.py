@@ -5,7 +5,6 @@ import time
 from collections import Counter
 
 import pytest
-from msgspec import structs
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.clock import SystemClock
@@ -137,21 +136,6 @@ async def test_a_jump_of_the_wall_clock_stalls_nothing(site, monkeypatch):
     wall_ms = SystemClock.wall_ms
     monkeypatch.setattr(SystemClock, "wall_ms", lambda clock: wall_ms(clock) + 5 * HOUR_MS)
     assert (await site.http("GET", "/consumer-groups/g/lag-summary"))["stalled_ms"] < HOUR_MS
-
-
-async def test_a_leader_of_the_previous_release_gives_the_lag_too(site, monkeypatch):
-    await site.write(aged(2, 1))
-    await site.commit("g", 1)
-    call = BrokerCalls.call
-
-    async def call_as_before(calls, broker_id, request):
-        responses = await call(calls, broker_id, request)
-        is_changed = isinstance(request, unread_records.FindUnread)
-        return [structs.replace(unread, high_watermark=None) for unread in responses] if is_changed else responses
-
-    monkeypatch.setattr(BrokerCalls, "call", call_as_before)
-    await site.node.coordinators.standstill_watch.take_round()
-    assert 'kafka_consumergroup_lag{consumergroup="g",topic="t",partition="0"} 1\n' in await metrics_of(site)
 
 
 @pytest.mark.parametrize("partitions", [3, pytest.param(1_200, marks=pytest.mark.long)])

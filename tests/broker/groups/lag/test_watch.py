@@ -9,7 +9,6 @@ import pytest
 from api.http.consumers.instances import INSTANCES
 from api.http.groups.lag_history import LAG_HISTORY
 from broker.groups.lag import unread_records, watch
-from broker.groups.lag.start_offsets import StartOffsets
 from tests.api.kafka.harness.group_requests import coordinator
 from tests.api.kafka.harness.raw_client import RawClient
 from tests.cli.backups.sites import records, running_site
@@ -62,6 +61,11 @@ class Scene:
     async def begin_at(self, where):
         topic = ListOffsetsTopic("t", [ListOffsetsPartition(partition_index=0, timestamp=where)])
         await self.kafka.ask(ApiKey.LIST_OFFSETS, ListOffsetsRequest(replica_id=-1, topics=[topic]))
+
+    async def join_before_a_record(self):
+        await self.beat(0)
+        await self.watch.take_round()
+        await self.site.write(records(b"d"))
 
     async def post(self, path, body):
         async with self.site.cluster.client.post(self.site.cluster.url(path), json=body, headers=V2) as response:
@@ -117,31 +121,31 @@ async def test_a_group_without_consumers_stalls_but_is_not_stuck(scene):
     assert (of_topic["stalled_ms"] // 60_000, of_topic["oldest_age_ms"] // 3_600_000) == (20, 24)
 
 
-async def test_a_member_that_no_round_ever_sees_is_stuck_without_a_commit(scene):
+async def test_a_member_that_no_round_ever_sees_is_stuck(scene):
     async def crash(minute):
         if minute % 5 == 0:
             await scene.beat(0)
-            await scene.begin_at(EARLIEST)
             await scene.beat(-1)
 
-    assert "stuck in t-0 at offset 0: records have waited 15 min for its first commit" in await scene.after(16, crash)
+    await scene.site.commit("g", 0)
+    assert "stuck in t-0 at offset 0: records have waited 15 min" in await scene.after(16, crash)
 
 
 async def test_a_member_that_hangs_without_a_commit_stays_stuck_after_its_group_has_expired(scene):
-    await scene.beat(0)
-    await scene.begin_at(EARLIEST)
+    await scene.join_before_a_record()
     await scene.after(6)
     await scene.beat(-1)
     (row,) = (await scene.site.http("GET", "/consumer-groups/g/lags"))["data"]
     assert (row["consumer_id"], row["stalled_ms"] // 60_000) == (None, 5)
     await scene.groups.expire_offsets()
     await until(lambda: scene.groups.group("g") is None)
-    assert "stuck in t-0 at offset 0" in await scene.after(10)
+    assert "stuck in t-0 at or before offset 3: records have waited 15 min for its first commit" in await scene.after(
+        10
+    )
 
 
 async def test_deleting_a_group_ends_its_notice(scene):
-    await scene.beat(0)
-    await scene.begin_at(EARLIEST)
+    await scene.join_before_a_record()
     assert await scene.after(16)
     await scene.beat(-1)
     await scene.site.http("DELETE", "/consumer-groups/g")
@@ -151,23 +155,13 @@ async def test_deleting_a_group_ends_its_notice(scene):
 async def test_a_trim_is_no_progress_of_a_crashing_member_without_a_commit(scene):
     async def crash(minute):
         if minute == 8:
-            await scene.site.http("POST", "/topics/t/partitions/0/records:trim", json={"before_offset": 1})
-        await scene.beat(0)
-        await scene.begin_at(EARLIEST)
+            await scene.site.http("POST", "/topics/t/partitions/0/records:trim", json={"before_offset": 4})
         await scene.beat(-1)
+        await scene.beat(0)
 
-    assert "stuck in t-0 at offset 1" in await scene.after(16, crash)
-
-
-async def test_another_reader_with_the_same_client_id_does_not_move_a_members_start_back(scene):
-    await scene.beat(0)
-    await scene.begin_at(LATEST)
-    await scene.after(5)
-    scene.watch.unread_records.start_offsets = StartOffsets()  # the leader has forgotten that question by now
-    await scene.beat(-1)
-    await scene.beat(0)
-    await scene.begin_at(EARLIEST)
-    assert await scene.after(17) == ""
+    await scene.join_before_a_record()
+    await scene.site.write(records(b"e"))
+    assert "stuck in t-0 at or before offset 4" in await scene.after(16, crash)
 
 
 async def test_a_member_that_begins_at_the_end_is_stuck_only_on_a_new_record(scene):
@@ -176,7 +170,7 @@ async def test_a_member_that_begins_at_the_end_is_stuck_only_on_a_new_record(sce
     assert await scene.after(20) == ""
     await scene.site.write(records(b"d"))
     assert await scene.after(15) == ""
-    assert "stuck in t-0 at offset 3" in await scene.after(1)
+    assert "stuck in t-0 at or before offset 3" in await scene.after(1)
 
 
 @pytest.mark.parametrize(("start", "is_stuck"), [("earliest", True), ("latest", False)])
@@ -190,6 +184,8 @@ async def test_an_http_consumer_without_a_commit_is_stuck_if_it_began_before_the
             async with cluster.client.get(cluster.url("/consumers/g/instances/i/records?timeout=100")):
                 pass
     assert ("stuck in t-0 at offset 0" in await scene.after(17)) == is_stuck
+    summary = await scene.site.http("GET", "/consumer-groups/g/lag-summary")
+    assert (summary["total_lag"], summary["is_lower_bound"]) == (3 * is_stuck, False)
 
 
 async def test_an_http_consumer_that_assigns_its_partitions_is_stuck(scene):
@@ -220,28 +216,30 @@ async def figures_of(scene):
     return *lags, *bounds, *waits
 
 
-@pytest.mark.parametrize(
-    ("start", "before", "after"),
-    [
-        (EARLIEST, (3, False, True), (5, False, True)),
-        (LATEST, (0, False, False), (2, False, True)),
-        (None, (None, True, None), (2, True, True)),
-    ],
-)
-async def test_lag_without_a_commit_counts_from_the_start_and_is_never_falsely_0(scene, start, before, after):
+@pytest.mark.parametrize("asked", [[EARLIEST], [LATEST], [EARLIEST, LATEST]])
+async def test_lag_without_a_commit_is_a_minimum_whatever_offsets_a_client_asks_for(scene, asked):
     await scene.beat(0)
-    if start is not None:
-        await scene.begin_at(start)
-    assert await figures_of(scene) == before
+    for where in asked:
+        await scene.begin_at(where)
+    assert await figures_of(scene) == (None, True, None)
+    after = (2, True, True)
     await scene.site.write(records(b"d", b"e", age_ms=1_000))
     assert await figures_of(scene) == after
     await scene.beat(-1)
     assert await figures_of(scene) == after
     reset = await scene.site.http("POST", "/consumer-groups/g/offsets:reset", json={"to": "latest", "dry_run": True})
-    assert [row["skipped_count"] for row in reset["data"]] == [5 if start is None else after[0]]
+    assert [row["skipped_count"] for row in reset["data"]] == [5]
     deletion = {"method": "DELETE", "path": "/v3/clusters/-/consumer-groups/g"}
     (loss,) = (await scene.site.http("POST", "/changes:preview", json={"changes": [deletion]}))["consequences"]
-    assert f"0 partitions, and {'at least ' * (start is None)}{after[0]} unread records" in loss["sentence"]
+    assert "0 partitions, and at least 2 unread records" in loss["sentence"]
+
+
+async def test_total_lag_over_no_partition_is_unknown(scene):
+    await scene.beat(0)
+    await scene.beat(-1)
+    scene.watch._shards.clear()  # as after a restart
+    summary = await scene.site.http("GET", "/consumer-groups/g/lag-summary")
+    assert (summary["partitions_count"], summary["total_lag"], summary["is_lower_bound"]) == (0, None, True)
 
 
 async def test_service_that_is_gone_is_marked_until_its_topic_is_removed(scene):

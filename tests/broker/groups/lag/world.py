@@ -35,8 +35,17 @@ class Shard:
     leader_epoch = 0
     replica = SimpleNamespace(key=(None, 0), is_isolated=False)
 
-    def __init__(self, groups):
-        self.groups = groups
+    def __init__(self, talk):
+        self._talk = talk
+        self.core = talk.core
+        self.groups = talk.core.groups
+
+    def can_write(self):
+        return True
+
+    def execute(self, event):
+        event(self.core, self._talk.now)
+        self._talk.carry_out()
 
 
 class World:
@@ -51,8 +60,6 @@ class World:
         self.member = None
         """The consumer's membership while its process lives."""
         self.reads = False
-        self.start = None
-        """Where the consumer has asked to begin without a commit."""
         self.reports = []
         """The time and the condition of each notice after each round."""
         self.clock = SimpleNamespace(monotonic_ms=lambda: self.talk.now_ms, wall_ms=lambda: self.talk.now_ms)
@@ -61,16 +68,18 @@ class World:
             topic=image.topic,
             topics=image.topics,
             group_configs={},
+            cluster_metadata_version=17,
             brokers={2: SimpleNamespace(broker_id=2, in_service=True)},
         )
         self.restart_all_nodes()
 
     def restart_all_nodes(self):
         self._brokers = Brokers()
+        self.talk.core.gone_services = self.talk.successor().core.gone_services
         self.move_coordinator()
 
     def move_coordinator(self):
-        self._shard = Shard(self.talk.core.groups)
+        self._shard = Shard(self.talk)
         self.on_last_leave = []
         self.watch = StandstillWatch(self, self, self._brokers)
         self.watch.unread_records = self
@@ -86,7 +95,6 @@ class World:
             self.talk.join(session_timeout_ms=45_000 + 1000 * self.round_s, protocols={"range": subscription})
         )
         self.talk.sync(self.member, {self.member.member_id: encode_assignment([TopicPartition(topic, 0)])})
-        self.start = 0
 
     def leave(self):
         for callback in self.on_last_leave:
@@ -132,6 +140,7 @@ class World:
     async def find(self, questions):
         for question, on_response in questions:
             end = self.ends[self.image.topics[question.topic_id].name]
-            is_told = question.client_id is not None and self.start is not None
-            position = self.start if is_told else end if question.position is None else question.position
-            on_response(Unread(position, position < end, position, None, (0, 0), is_told, position == 0, 0, end))
+            position = end if question.position is None else question.position
+            on_response(
+                Unread(position, position < end, position, None, (0, 0), is_at_start=position == 0, high_watermark=end)
+            )
