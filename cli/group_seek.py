@@ -94,6 +94,7 @@ def seek(
 
     In a queue, a seek forwards only finishes the jobs that it passes. A seek backwards or to the start is a replay: all
     records from there on become jobs again, and CLEARED-DEAD counts the dead letters that this replaces.
+    A script needs -y to skip unfinished jobs, because retention can then delete them.
 
     If the group does not exist, a seek with -t creates it as a consumer group, which the workers of a queue can't use.
     Add --queue to create a share group instead, whose workers then start at these offsets.

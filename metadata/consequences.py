@@ -2,18 +2,26 @@
 
 An effect is a condition on the values before and after the change, and a sentence. The judge in `api/http/previews/`
 adds what only a running cluster knows: which queues use a topic, and how many records and jobs there are today.
+
+An effect that can bring the deletion of unfinished work nearer is a *risk*. Its condition errs on the safe side, and
+does not try to predict whether a record will really go (Q12).
 """
 
 import math
 from collections.abc import Callable, Mapping
-from enum import Enum, StrEnum, auto
+from decimal import Decimal
+from enum import StrEnum
 from typing import Final, NamedTuple
 
-from metadata.retention_changes import begins_compaction, keeps_less, limit_of
+from metadata.retention_changes import begins_compaction, limit_of
 
 SHORT_RETENTION_MS: Final = 60_000
 IS_NAMED_FOR_LETTERS: Final = "is named for dead letters"
 """Stands among a topic's values, and is `true` if a group's own setting names the topic as its dead-letter queue."""
+REPLICA_COUNTS: Final = "replica counts"
+"""Stands among a topic's values, and has the numbers of replicas that its partitions have, separated by spaces."""
+LOSES_LETTERS: Final = "loses letters"
+"""Stands among a group's values, and is `true` if its dead-letter queue has a limit that waits for no queue."""
 VOTERS_COUNT: Final = "voters count"
 """Stands among the brokers' values, and is the present number of voters."""
 _LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
@@ -24,26 +32,6 @@ class ConsequenceKind(StrEnum):
     LOSS_LATER = "loss_later"
     PROTECTION_ENDS = "protection_ends"
     CLIENTS_STOP = "clients_stop"
-
-
-class Needs(Enum):
-    """What the judge must find out before it can report an effect."""
-
-    NOTHING = auto()
-    QUEUES = auto()
-    """The effect applies only if a queue uses the topic. The sentence names their jobs and dead letters as `{work}`."""
-    LETTER_QUEUES = auto()
-    """As `QUEUES`, but only for the queues whose dead letters go to the topic."""
-    EXPIRING_RECORDS = auto()
-    """The judge counts the records and jobs that the new retention deletes today."""
-    FINISHED_JOBS = auto()
-    """The judge counts the records before the first unfinished job of the queue that the setting names."""
-    REMOTE_JOBS = auto()
-    """The judge adds the jobs that may be only in remote storage."""
-    WAITING_LETTERS = auto()
-    """The effect applies only if dead letters of the group wait. The sentence has their number as `{letters}`."""
-    LETTER_TOPIC = auto()
-    """The effect applies only if the topic that the setting names has a limit that waits for no queue."""
 
 
 class SettingChange(NamedTuple):
@@ -59,10 +47,14 @@ class Effect(NamedTuple):
     applies: Callable[[SettingChange], bool]
     sentence: str
     """A template with `{subject}`, such as "topic orders", and the setting's `{name}`, `{old}` and `{new}`."""
-    needs: Needs = Needs.NOTHING
     is_destructive: bool = True
     at_creation: bool = False
     """Whether a new topic with this value has the effect too."""
+    is_risk: bool = False
+    """Whether it needs a confirmation while unfinished jobs, dead letters or schedules wait.
+
+    The sentence of a topic's or a broker's risk names them as `{work}`, and is left out if nothing uses the topic.
+    """
 
 
 Effects = tuple[Effect, ...]
@@ -76,7 +68,7 @@ def protects_data(name: str) -> bool:
 
 
 def _falls(change: SettingChange) -> bool:
-    return int(change.new[change.name]) < int(change.old[change.name])
+    return Decimal(change.new[change.name]) < Decimal(change.old[change.name])
 
 
 def _rises(change: SettingChange) -> bool:
@@ -87,20 +79,20 @@ def _becomes(value: str) -> Callable[[SettingChange], bool]:
     return lambda change: change.new[change.name] == value
 
 
-def _is_set(change: SettingChange) -> bool:
-    return change.new[change.name] != ""
-
-
 def _protection(applies: Callable[[SettingChange], bool], sentence: str, *, is_destructive: bool = True) -> Effects:
     return (Effect(ConsequenceKind.PROTECTION_ENDS, applies, sentence, is_destructive=is_destructive),)
 
 
-def _refusal(applies: Callable[[SettingChange], bool], sentence: str, needs: Needs = Needs.NOTHING) -> Effects:
-    return (Effect(ConsequenceKind.CLIENTS_STOP, applies, sentence, needs, is_destructive=False),)
+def _refusal(applies: Callable[[SettingChange], bool], sentence: str) -> Effects:
+    return (Effect(ConsequenceKind.CLIENTS_STOP, applies, sentence, is_destructive=False),)
 
 
-def _later_loss(applies: Callable[[SettingChange], bool], sentence: str, needs: Needs = Needs.NOTHING) -> Effects:
-    return (Effect(ConsequenceKind.LOSS_LATER, applies, sentence, needs),)
+def _later_loss(applies: Callable[[SettingChange], bool], sentence: str) -> Effects:
+    return (Effect(ConsequenceKind.LOSS_LATER, applies, sentence),)
+
+
+def _risk(applies: Callable[[SettingChange], bool], sentence: str) -> Effects:
+    return (Effect(ConsequenceKind.LOSS_LATER, applies, sentence, is_risk=True),)
 
 
 # -- topics
@@ -110,14 +102,17 @@ def _hard_age_ms(values: Mapping[str, str]) -> float:
     return math.inf if values["retention.waits"] == "true" else limit_of(values, "retention.ms")
 
 
-def _is_compacted(values: Mapping[str, str]) -> bool:
+def is_compacted(values: Mapping[str, str]) -> bool:
     return "compact" in values["cleanup.policy"]
+
+
+def _has_hard_limit(values: Mapping[str, str]) -> bool:
+    return min(_hard_age_ms(values), limit_of(values, "retention.bytes")) < math.inf or is_compacted(values)
 
 
 def ignores_queues(values: Mapping[str, str]) -> bool:
     """Whether a topic with these values in force deletes records that a queue still needs."""
-    has_limit = min(_hard_age_ms(values), limit_of(values, "retention.bytes")) < math.inf
-    return has_limit or _is_compacted(values) or values["retention.queue"] != ""
+    return _has_hard_limit(values) or values["retention.queue"] != ""
 
 
 def _becomes_very_short(change: SettingChange) -> bool:
@@ -127,7 +122,23 @@ def _becomes_very_short(change: SettingChange) -> bool:
 
 def _compacts_letters(values: Mapping[str, str]) -> bool:
     takes_letters = "true" in (values["errors.deadletterqueue.group.enable"], values[IS_NAMED_FOR_LETTERS])
-    return takes_letters and _is_compacted(values)
+    return takes_letters and is_compacted(values)
+
+
+def _deleting_queue(values: Mapping[str, str]) -> str:
+    return values["retention.queue"] if "delete" in values["cleanup.policy"] else ""
+
+
+def begins_deleting_finished_jobs(old: Mapping[str, str], new: Mapping[str, str]) -> bool:
+    """Whether `retention.queue` names another queue, or the cleanup policy begins to let it act."""
+    names_another = new["retention.queue"] not in ("", old["retention.queue"])
+    return names_another or _deleting_queue(new) not in ("", _deleting_queue(old))
+
+
+def _needs_all_replicas(change: SettingChange) -> bool:
+    """Whether a partition that could do without one of its replicas no longer can."""
+    counts = map(int, change.new[REPLICA_COUNTS].split())
+    return any(int(change.old[change.name]) < count <= int(change.new[change.name]) for count in counts)
 
 
 _COMPACTED_LETTERS: Final = Effect(
@@ -137,60 +148,72 @@ _COMPACTED_LETTERS: Final = Effect(
     "{keep_letters}.",
     at_creation=True,
 )
+FINISHED_JOBS: Final = _later_loss(
+    lambda change: begins_deleting_finished_jobs(change.old, change.new),
+    "With retention.queue, {subject} deletes all records before the first unfinished job of queue {queue}.",
+)
 RETENTION: Final[Effects] = (
-    Effect(
-        ConsequenceKind.LOSS_LATER,
-        lambda change: keeps_less(change.old, change.new),
-        "No record is deleted now, but {subject} will keep less than before.",
-        Needs.EXPIRING_RECORDS,
-    ),
     Effect(
         ConsequenceKind.LOSS_LATER,
         _becomes_very_short,
         "The records of {subject} will be deleted after only {retention}. A number without a unit means milliseconds.",
         at_creation=True,
     ),
-    *_later_loss(
+    *_risk(
         lambda change: _hard_age_ms(change.new) < _hard_age_ms(change.old),
         "A topic's own retention.ms waits for no queue, so {subject} can lose {work}. To keep them, also set "
         "retention.waits=true.",
-        Needs.QUEUES,
     ),
-    *_later_loss(
+    *_risk(
         lambda change: limit_of(change.new, "retention.bytes") < limit_of(change.old, "retention.bytes"),
         "The size limit retention.bytes waits for no queue, so {subject} can lose {work}.",
-        Needs.QUEUES,
     ),
-    *_later_loss(
+    *_risk(
         lambda change: begins_compaction(change.old, change.new),
         "Compaction waits for no queue, so {subject} can lose {work} when a later record has the same key.",
-        Needs.QUEUES,
     ),
     _COMPACTED_LETTERS,
+    *FINISHED_JOBS,
 )
 """The effects of the four settings that decide together how long a topic keeps its records."""
-FINISHED_JOBS: Final[Effects] = (
-    Effect(
-        ConsequenceKind.LOSS_LATER,
-        _is_set,
-        "With retention.queue, {subject} deletes all records before the first unfinished job of queue {new}.",
-        Needs.FINISHED_JOBS,
+KEPT_JOBS: Final = (
+    *_later_loss(
+        _becomes("false"), "While no queue reads {subject}, the default retention will delete its jobs unrun."
     ),
-)
-KEPT_JOBS: Final = _later_loss(
-    _becomes("false"), "While no queue reads {subject}, the default retention will delete its jobs unrun."
+    *_risk(_becomes("false"), "Without retention.jobs, only a queue keeps {subject} from losing {work}."),
 )
 TAKEN_LETTERS: Final[Effects] = (
     _COMPACTED_LETTERS,
-    *_refusal(_becomes("false"), "Brokers can no longer write {work} to {subject}.", Needs.LETTER_QUEUES),
+    *_refusal(_becomes("false"), "Brokers can no longer write the dead letters of any queue to {subject}."),
 )
-TOMBSTONES: Final = _later_loss(
-    lambda change: _falls(change) and _is_compacted(change.new),
-    "In {subject}, compaction deletes tombstones after {new} instead of {old}, so a slow consumer can miss a deletion.",
+SEGMENTS: Final = _risk(
+    lambda change: _falls(change) and _has_hard_limit(change.new),
+    "With {name}={new}, segments close sooner. A limit that waits for no queue then applies to them, so {subject} can "
+    "lose {work}.",
 )
-REPLACED_RECORDS: Final = _later_loss(
-    lambda change: _falls(change) and _is_compacted(change.new),
-    "In {subject}, compaction deletes replaced records after {new} instead of {old}.",
+TIMESTAMPS: Final = _risk(
+    lambda change: _hard_age_ms(change.new) < math.inf,
+    "A topic's own retention.ms goes by timestamps, so with {name}={new}, {subject} can lose {work} sooner.",
+)
+_CLEANER: Final = "With {name}={new}, compaction acts sooner. It waits for no queue, so {subject} can lose {work}."
+CLEANING_SOONER: Final = _risk(lambda change: _falls(change) and is_compacted(change.new), _CLEANER)
+TOMBSTONES: Final = (
+    *_later_loss(
+        lambda change: _falls(change) and is_compacted(change.new),
+        "In {subject}, compaction deletes tombstones after {new} instead of {old}, so a slow consumer can miss a "
+        "deletion.",
+    ),
+    *_risk(
+        lambda change: _falls(change) and is_compacted(change.new),
+        "A job without a value is a tombstone, so {subject} can lose {work}.",
+    ),
+)
+REPLACED_RECORDS: Final = (
+    *_later_loss(
+        lambda change: _falls(change) and is_compacted(change.new),
+        "In {subject}, compaction deletes replaced records after {new} instead of {old}.",
+    ),
+    *CLEANING_SOONER,
 )
 VALIDATION: Final = (
     *_protection(_becomes("false"), "Without {name}, records that do not fit a schema can be written to {subject}."),
@@ -201,17 +224,31 @@ FLUSHING: Final = _protection(
     lambda change: _rises(change) and int(change.new["flush.messages"]) > 1,
     "With a higher {name}, a power failure can lose more acknowledged records of {subject}.",
 )
-IN_SYNC_REPLICAS: Final = _protection(
-    _falls,
-    "The min.insync.replicas of {subject} falls from {old} to {new}, so fewer failures can lose acknowledged records.",
+IN_SYNC_REPLICAS: Final = (
+    *_protection(
+        _falls,
+        "The min.insync.replicas of {subject} falls from {old} to {new}, so fewer failures can lose acknowledged "
+        "records.",
+    ),
+    *_refusal(
+        _needs_all_replicas,
+        "With min.insync.replicas={new}, a write can need all replicas, so the failure of one node can stop the writes "
+        "to {subject}.",
+    ),
 )
 UNCLEAN_ELECTIONS: Final = _protection(
     _becomes("true"), "A replica that lacks acknowledged records of {subject} can become the leader, which loses them."
 )
 RECORD_LIMIT: Final = _refusal(_falls, "Producers can no longer write records to {subject} that exceed {name}={new}.")
-MIRROR: Final = _protection(
-    _becomes(""),
-    "Without mirror.source, {subject} is writable, applies its retention, and never follows its source again.",
+MIRROR: Final = (
+    *_protection(
+        _becomes(""),
+        "Without mirror.source, {subject} is writable, applies its retention, and never follows its source again.",
+    ),
+    *_risk(
+        lambda change: change.new[change.name] == "" and ignores_queues(change.new),
+        "The limits of {subject} wait for no queue, so it can then lose {work}.",
+    ),
 )
 UPLOADS: Final = _protection(_becomes("true"), "The new records of {subject} will have no copy in remote storage.")
 REMOTE_DELETION: Final = _protection(
@@ -222,31 +259,24 @@ REMOTE_RECORDS: Final[Effects] = (
         ConsequenceKind.LOSS_NOW,
         _becomes("false"),
         "The records of {subject} in remote storage are deleted, also those that no disk has.",
-        Needs.REMOTE_JOBS,
     ),
+    *_risk(_becomes("false"), "Without its remote storage, {subject} can lose {work}."),
 )
 
 # -- groups
 
 LETTER_TOPIC: Final[Effects] = (
-    *_later_loss(_becomes(""), "Without a dead-letter queue, {subject} drops its failed jobs."),
-    Effect(
-        ConsequenceKind.LOSS_NOW,
-        lambda change: change.old[change.name] != "",
-        "The {letters} of {subject} in {old} can no longer be listed or retried, and retention may delete them.",
-        Needs.WAITING_LETTERS,
-    ),
-    *_later_loss(
-        _is_set,
+    *_risk(_becomes(""), "Without a dead-letter queue, {subject} drops its failed jobs."),
+    *_risk(
+        lambda change: change.new[LOSES_LETTERS] == "true",
         "Topic {new} is compacted or has a limit that waits for no queue, so it can lose dead letters of {subject}: "
         "{keep_letters}.",
-        Needs.LETTER_TOPIC,
     ),
 )
 LETTER_COPIES: Final = _later_loss(
     _becomes("false"), "The dead letters of {subject} will lack the key and the value of their jobs."
 )
-DELIVERIES: Final = _later_loss(
+DELIVERIES: Final = _risk(
     lambda change: _falls(change) and change.new[_LETTER_TOPIC] == "",
     "Since {subject} has no dead letters, it drops a job after {new} instead of {old} attempts.",
 )
@@ -265,6 +295,9 @@ STUCK_CHECK: Final = _protection(
 
 # -- brokers
 
+CLEANER_PAUSE: Final = _risk(_falls, _CLEANER)
+CLEANER_POWER: Final = _risk(_rises, _CLEANER)
+"""These two concern the compacted topics."""
 VOTERS: Final = (
     *_protection(
         lambda change: 0 < int(change.new[change.name]) < int(change.new[VOTERS_COUNT]),

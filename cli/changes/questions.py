@@ -6,7 +6,7 @@
 """
 
 import json
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from http import HTTPStatus
 from typing import Any, Final, TypeVar, cast
@@ -108,8 +108,19 @@ def read_consequences(client: HttpClient, changes: Changes) -> list[Consequence]
     """Return what the node says about these changes. Raises Failure, as the changes themselves would."""
     found: list[Consequence] = []
     first_index = 0
-    for some in _in_parts(changes):
-        for consequence in _preview(client, some):
+    parts = deque(_in_parts(changes))
+    while parts:
+        some = parts.popleft()
+        try:
+            of_part = _preview(client, some)
+        except RequestFailure as failure:
+            if failure.status != HTTPStatus.REQUEST_ENTITY_TOO_LARGE or len(some) == 1:
+                raise
+            # Only the node knows how many partitions the changes concern.
+            middle = len(some) // 2
+            parts.extendleft([some[middle:], some[:middle]])
+            continue
+        for consequence in of_part:
             consequence["change_indexes"] = [first_index + index for index in consequence["change_indexes"]]
             found.append(consequence)
         first_index += len(some)

@@ -22,11 +22,15 @@ from metadata.access.acls import (
 
 
 async def of_added_acls(node: Node, acls: Sequence[Acl]) -> AsyncIterator[Consequence]:
-    """Yield each resource that the new ACLs close, and each present allow that they restrict."""
-    if node.authorizer.control is not AccessControl.ON:
-        return
+    """Yield what the new ACLs allow to everyone, each resource that they close, and each allow that they restrict."""
     present = node.image.access.acls
     pace = Pace()
+    for acl in acls:
+        if acl.entry.principal == ANY_PRINCIPAL and acl.entry.permission is Permission.ALLOW and acl not in present:
+            yield protection_ends(f"With the new ACL, {_allow_text(acl)}.", is_destructive=False)
+        await pace.pause_if_due()
+    if node.authorizer.control is not AccessControl.ON:
+        return
     patterns = set()
     allows = defaultdict[str, list[Acl]](list)
     for acl in await sort(present):

@@ -10,11 +10,7 @@ from msgspec import Struct
 
 from api.http.access.needs import ALTER_CLUSTER, LOGIN
 from api.http.protocol.answers import Resource
-from api.http.routing.consequences import (
-    Proposal,
-    ProposedRequest,
-    VersionRise,
-)
+from api.http.routing.consequences import Consequence, ProposedRequest, protection_ends
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -43,8 +39,9 @@ async def get_version(request: web.Request, context: Context) -> MetadataVersion
     return _resource(request, context)
 
 
-async def _consequences(proposed: ProposedRequest) -> AsyncIterator[Proposal]:
-    yield VersionRise((await proposed.body(NewMetadataVersion)).version)
+async def _consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
+    if (await proposed.body(NewMetadataVersion)).version > proposed.node.image.cluster_metadata_version:
+        yield protection_ends("You can't roll back to the previous release afterwards.")
 
 
 @route(

@@ -56,6 +56,7 @@ class ReplicaComparisonData(Answer):
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
     consequences=NO_CONSEQUENCES,
+    only_reads=True,
 )
 async def post_compare(context: Context, topic: Topic, partition: int) -> ReplicaComparisonData:
     """Check whether the in-sync replicas of a partition have the same records.

@@ -30,7 +30,6 @@ from api.http.groups.group_offsets import (
     offsets_path,
     topic_by_name,
 )
-from api.http.previews.lost_work import confirmed
 from api.http.protocol.answers import Listing
 from api.http.protocol.errors import RETRIABLE, ApiError, Outcome, StaleRouteError, bad_request
 from api.http.protocol.fields import TimestampField, timestamp_ms
@@ -46,6 +45,7 @@ from api.http.routing.consequences import (
     Proposal,
     ProposedRequest,
     Skipping,
+    confirmed,
     loss_now,
     protection_ends,
     require_insight,
@@ -154,7 +154,9 @@ class _Move(NamedTuple):
     """How many offsets the log has before `offset`. A group whose start there is unknown skips them."""
 
 
-async def reset_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence | Proposal]:
+async def reset_consequences(
+    proposed: ProposedRequest, *, is_share: bool = False
+) -> AsyncIterator[Consequence | Proposal]:
     """Word the counts of the dry run that the body has, which the reset itself does not exceed."""
     wanted = await proposed.body(GroupOffsetReset)
     _check_one_way(wanted)
@@ -182,10 +184,34 @@ async def reset_consequences(proposed: ProposedRequest) -> AsyncIterator[Consequ
         jobs = counted(cancelled_count, "cancelled job")
         sentence = f"This runs up to {jobs}, because the queue has forgotten its oldest cancels."
         yield confirmed(protection_ends(sentence, cancelled_jobs=cancelled_count))
-    skipping = {(row.topic_name, row.partition_id): row.offset for row in rows if row.skipped_count != 0}
-    for name in {name for name, _ in skipping}:
+    if wanted.to != "earliest":
+        yield _skipping(proposed, wanted, creates_queue=is_share)
+
+
+def _skipping(proposed: ProposedRequest, wanted: GroupOffsetReset, *, creates_queue: bool) -> Skipping:
+    """Return the moves that may skip jobs. The judge knows the group's present offsets."""
+    given = {(row.topic_name, row.partition_id): row.offset for row in wanted.offsets or () if row.skipped_count != 0}
+    named: list[tuple[str, int]] | None = None
+    if wanted.offsets is not None:
+        named = list(given)
+    elif wanted.partitions is not None:
+        named = [(entry.topic_name, entry.partition_id) for entry in wanted.partitions]
+    for name in {*(wanted.topics or ()), *(name for name, _ in named or ())}:
         require_insight(on_topic(Operation.READ), name)
-    yield Skipping(proposed.parameters["group"], skipping)
+    if wanted.topics is not None:
+        named = [*_all_partitions([topic_by_name(proposed.context, name) for name in dict.fromkeys(wanted.topics)])]
+    context = proposed.context
+    moment = None if wanted.timestamp is None else timestamp_ms(wanted.timestamp, 0)
+    shift = wanted.shift
+    offset = MAX_INT64 if wanted.offset is None else wanted.offset
+
+    async def new_offset(topic: Topic, partition: int, old_offset: int) -> int:
+        if moment is not None:
+            found, _ = await offsets_at_leader(context, topic, partition, moment)
+            return int(found["offset"])
+        return given.get((topic.name, partition), offset) if shift is None else old_offset + shift
+
+    return Skipping(proposed.parameters["group"], named, new_offset, creates_queue)
 
 
 @route(

@@ -14,9 +14,10 @@ from yarl import URL
 
 from api.http.access.needs import NamedIn, on_topic
 from api.http.access.rights import PARAMETERS
-from api.http.previews.judge import judge
+from api.http.previews.judge import Judge
 from api.http.protocol.answers import Answer
-from api.http.protocol.errors import NOT_FOUND, ApiError, from_refusal
+from api.http.protocol.bodies import read_body
+from api.http.protocol.errors import NOT_FOUND, TOO_LARGE, ApiError, from_refusal, too_large_error
 from api.http.protocol.query import SHOWN_MAX
 from api.http.routing.consequences import (
     NO_CONSEQUENCES,
@@ -27,6 +28,7 @@ from api.http.routing.consequences import (
 )
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
+from api.http.routing.declared_input import parse_json_body
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.route import Route, SecondCopy, in_matching_order, routes_of
 from broker.steps import Pace
@@ -36,6 +38,9 @@ from wire.errors import RefusedError
 from wire.text import AS_JAVA
 
 CHANGES_MAX: Final = 10_000
+BODY_BYTES_MAX: Final = 4 << 20
+PATH_LENGTH_MAX: Final = 8_190
+"""The longest path that a real request can have."""
 _IS_WRONG: Final = (400, 404)
 """The errors that say that a change itself would be refused. Any other error fails the whole preview."""
 
@@ -43,8 +48,8 @@ _IS_WRONG: Final = (400, 404)
 class ProposedChange(Struct, forbid_unknown_fields=True):
     """A request as it would be sent."""
 
-    method: Literal["POST", "PUT", "PATCH", "DELETE"]
-    path: str
+    method: Literal["GET", "POST", "PUT", "PATCH", "DELETE"]
+    path: Annotated[str, Meta(max_length=PATH_LENGTH_MAX)]
     """The path with the query, such as `/v3/clusters/-/topics/orders`."""
     body: msgspec.Raw = msgspec.field(default_factory=msgspec.Raw)
     """The JSON body, if the request has one."""
@@ -97,6 +102,17 @@ def _check_path(context: Context, matched: Route, parameters: Mapping[str, str])
             require_insight(need, topic_of(parameters["subject"].removeprefix(DEFAULT_CONTEXT)))
 
 
+async def _read_changes(request: web.Request, context: Context) -> ProposedChanges:
+    limit_bytes = min(BODY_BYTES_MAX, context.settings.body_bytes_max)
+    try:
+        body = await read_body(request, context.settings, extra_bytes=limit_bytes - context.settings.body_bytes_max)
+    except ApiError as error:
+        if error.error_code != TOO_LARGE:
+            raise
+        raise too_large_error("the body", limit_bytes=limit_bytes, fix="preview fewer changes at once") from None
+    return await parse_json_body(request, ProposedChanges, body)
+
+
 @route(
     "POST",
     CLUSTER + "/changes:preview",
@@ -104,18 +120,23 @@ def _check_path(context: Context, matched: Route, parameters: Mapping[str, str])
     needs=(on_topic(Operation.DESCRIBE, NamedIn.BODY),),
     second_copy=SecondCopy.HARMLESS,
     consequences=NO_CONSEQUENCES,
+    only_reads=True,
+    body=ProposedChanges,
     example={"changes": [{"method": "DELETE", "path": "/v3/clusters/-/topics/orders"}]},
 )
-async def preview_changes(request: web.Request, context: Context, body: ProposedChanges) -> ChangePreview:
+async def preview_changes(request: web.Request, context: Context) -> ChangePreview:
     """Say what other requests would destroy, without making them.
 
     Each change needs its own permission, or the permission to describe what it changes. It is judged against the
     cluster as it is now.
+
+    A body above 4 MiB gets 413, and so do changes that together concern more than 10,000 partitions: preview fewer
+    changes at once. A single change that concerns more partitions gets unknown counts.
     """
+    body = await _read_changes(request, context)
     router = _Router(routes_of(request.app))
     deadline_s = asyncio.get_running_loop().time() + context.settings.unknown_topic_wait_s
-    proposals = []
-    known = []
+    judge = Judge(context.node, may_be_split=len(body.changes) > 1)
     invalid = []
     pace = Pace()
     for index, change in enumerate(body.changes):
@@ -124,17 +145,16 @@ async def preview_changes(request: web.Request, context: Context, body: Proposed
         try:
             matched, parameters = router.match(change.method, url)
             _check_path(context, matched, parameters)
-            assert matched.consequences is not None, "every write declares them"
             proposed = ProposedRequest(request, url, parameters, bytes(change.body) or b"{}", deadline_s=deadline_s)
-            async for found in matched.consequences(proposed):
+            async for found in (matched.consequences or NO_CONSEQUENCES)(proposed):
                 if isinstance(found, Proposal):
-                    proposals.append(dataclasses.replace(found, change_index=index))
+                    judge.propose(dataclasses.replace(found, change_index=index))
                 else:
-                    known.append(structs.replace(found, change_indexes=[index]))
+                    judge.add(structs.replace(found, change_indexes=[index]))
         except (ApiError, RefusedError) as failure:
             error = failure if isinstance(failure, ApiError) else from_refusal(failure)
             if error.status not in _IS_WRONG:
                 raise
             invalid.append(InvalidChange(change_index=index, message=error.message))
         await pace.pause_if_due()
-    return ChangePreview(consequences=await judge(context.node, proposals, known), invalid=invalid)
+    return ChangePreview(consequences=await judge.verdict(), invalid=invalid)

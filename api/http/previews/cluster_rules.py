@@ -1,10 +1,9 @@
-"""The consequences of removing brokers, and of raising the metadata version."""
+"""The consequences of removing brokers."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 
 from api.http.access.rights import client_rights
-from api.http.previews.record_rules import caused_by
-from api.http.routing.consequences import BrokerRemoval, Consequence, VersionRise, loss_later, protection_ends
+from api.http.routing.consequences import BrokerRemoval, Consequence, caused_by, loss_later, protection_ends
 from broker.health.differing_access import access_differences
 from broker.health.trouble_reasons import name_nodes
 from broker.node import Node
@@ -24,7 +23,7 @@ from metadata.broker_settings import CLUSTER_WIDE
 from metadata.file_defaults import FILE_DEFAULTS, assignment, most_cautious
 
 
-async def judge_broker_removals(node: Node, proposals: Sequence[BrokerRemoval]) -> list[Consequence]:
+async def judge_broker_removals(node: Node, proposals: Sequence[BrokerRemoval]) -> AsyncIterator[Consequence]:
     """Return the settings that only the files of these brokers keep as cautious as they are (S32, S35)."""
     removed_ids = {proposal.broker_id for proposal in proposals}
     without = f"Without {name_nodes(sorted(removed_ids))}"
@@ -34,7 +33,8 @@ async def judge_broker_removals(node: Node, proposals: Sequence[BrokerRemoval]) 
     ]
     if found and not client_rights().may(Operation.DESCRIBE_CONFIGS, ResourceType.CLUSTER, CLUSTER_NAME):
         found = [protection_ends(f"{without}, settings that you may not describe become less cautious.")]
-    return caused_by(proposals, found)
+    for consequence in caused_by(proposals, found):
+        yield consequence
 
 
 def _changed_defaults(node: Node, removed_ids: set[int]) -> Iterator[str]:
@@ -76,11 +76,3 @@ def _openings(node: Node, removed_ids: set[int]) -> Iterator[str]:
             yield f"no file has {SUPER_USERS}, so only ACLs can make a user an administrator."
     if any(shared_issuers(own, files.values()) and not shared_issuers(own, staying) for own in staying):
         yield f"the nodes that name no single {ISSUER} accept tokens of any issuer."
-
-
-async def judge_version_rises(node: Node, proposals: Sequence[VersionRise]) -> list[Consequence]:
-    old = node.image.cluster_metadata_version
-    new = max(proposal.version for proposal in proposals)
-    if new <= old:
-        return []
-    return caused_by(proposals, [protection_ends("You can't roll back to the previous release afterwards.")])

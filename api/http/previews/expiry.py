@@ -1,9 +1,10 @@
 """Counts the records that another retention or cleanup policy deletes today, besides those that expire anyway."""
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
+from api.http.previews.effects import TopicChange
 from api.http.previews.lost_work import NewStart, Shortening
 from api.http.previews.usage import count_logs, may_describe_topic
 from api.http.routing.consequences import Consequence, loss_now
@@ -11,22 +12,12 @@ from broker.node import Node
 from broker.record_counts import CountedLog, Limits, RecordCounts
 from broker.steps import Pace
 from logstore.log_config import LogConfig, Retention
-from metadata.image import Topic
 from metadata.retention_changes import RETENTION_KEYS, begins_compaction, counted
 from metadata.topic_configs import RETENTION_WAITS
 
 KEEP_NOTHING: Final = Limits(age_ms=0, size_bytes=-1)
 
-Key = TypeVar("Key", bound=Hashable)
 _Counts = Mapping[CountedLog, RecordCounts]
-
-
-class RetentionChange(NamedTuple):
-    """A topic with its values in force before and after a change."""
-
-    topic: Topic
-    old: Mapping[str, str]
-    new: Mapping[str, str]
 
 
 class Expiry(NamedTuple):
@@ -43,29 +34,28 @@ def _retention_of(values: tuple[tuple[str, str], ...]) -> Retention:
     return LogConfig.from_topic_configs(dict(values)).total_retention
 
 
-async def count_expiry(node: Node, changes: Mapping[Key, RetentionChange]) -> dict[Key, Expiry]:
-    """Count for all these topics, with two calls to each leader."""
+async def count_expiry(node: Node, changes: Sequence[TopicChange]) -> list[Expiry]:
+    """Count for each of these changes, with two calls to each leader."""
     pace = Pace()
-    retentions: dict[Key, Retention] = {}
-    logs: dict[Key, list[CountedLog]] = {}
-    for key, (topic, _, new) in changes.items():
+    retentions = []
+    logs = []
+    for topic, _, new, _ in changes:
         retention = _retention_of(tuple((name, new[name]) for name in (*RETENTION_KEYS, RETENTION_WAITS)))
-        retentions[key] = retention
+        retentions.append(retention)
         limits = Limits(retention.age_ms, retention.size_bytes)
-        logs[key] = [CountedLog(topic.topic_id, index, limits) for index in range(len(topic.partitions))]
+        logs.append([CountedLog(topic.topic_id, index, limits) for index in range(len(topic.partitions))])
         await pace.pause_if_due()
-    waiting_ids = frozenset(changes[key].topic.topic_id for key, retention in retentions.items() if retention.waits)
-    found = await count_logs(node, [log for of_topic in logs.values() for log in of_topic], waiting_ids)
+    waiting_ids = frozenset(change.topic.topic_id for change in changes if change.new[RETENTION_WAITS] == "true")
+    found = await count_logs(node, [log for of_topic in logs for log in of_topic], waiting_ids)
     # A count leaves out the records that the present retention is about to delete, so it can't be added to a log's
     # start. A second count says how many records the present retention keeps, and so where the first count begins.
     expiring = [log._replace(retention=KEEP_NOTHING) for log, counts in found.items() if counts.expiring_count]
     kept_now = await count_logs(node, expiring)
-    expiries = ((key, _expiry(changes[key], retentions[key], logs[key], found, kept_now)) for key in changes)
-    return dict(await pace.collect(expiries))
+    return await pace.collect(_expiry(*each, found, kept_now) for each in zip(changes, retentions, logs, strict=True))
 
 
 def _expiry(
-    change: RetentionChange, retention: Retention, logs: Sequence[CountedLog], found: _Counts, kept_now: _Counts
+    change: TopicChange, retention: Retention, logs: Sequence[CountedLog], found: _Counts, kept_now: _Counts
 ) -> Expiry:
     becomes_compacted = begins_compaction(change.old, change.new)
     expiring_count = 0

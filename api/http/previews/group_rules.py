@@ -1,43 +1,58 @@
-"""The consequences of deleting a consumer group or a queue. Its records stay, so neither needs a confirmation."""
+"""The consequences of deleting or moving a group. Retention waits for a queue's jobs only while it has them (S37)."""
 
-from collections.abc import Container, Iterator, Sequence
+import asyncio
+from collections import defaultdict
+from collections.abc import AsyncIterator, Container, Iterator, Sequence
+from contextlib import suppress
 
-from api.http.previews.record_rules import caused_by
-from api.http.previews.usage import (
-    Bounds,
-    may_describe_group,
-    may_describe_topic,
-    read_bounds,
-    read_usage,
+from api.http.previews import usage as usage_module
+from api.http.previews.lost_work import jobs_before, keeps_unread_jobs, lost_schedules, shortening_at
+from api.http.previews.record_rules import finished_job_losses
+from api.http.previews.usage import Usage, may_describe_group, may_describe_topic, partitions_of, read_usage
+from api.http.protocol.errors import ApiError
+from api.http.routing.consequences import (
+    Consequence,
+    GroupDeletion,
+    Skipping,
+    caused_by,
+    confirmed,
+    loss_later,
+    loss_now,
 )
-from api.http.routing.consequences import Consequence, GroupDeletion, loss_now
 from broker.groups.lag.standstill import total_lag
 from broker.node import Node
 from broker.shares.usage.readers import ReadingGroup, ReadingQueue
 from broker.steps import Pace
-from metadata.image import Image
+from metadata.image import Topic
+from metadata.integers import MAX_INT64
 from metadata.retention_changes import counted
+from metadata.topic_configs import RETENTION_QUEUE
+from wire.errors import RefusedError
 
 
-async def judge_group_deletions(node: Node, proposals: Sequence[GroupDeletion]) -> list[Consequence]:
+def _topics_of(node: Node, queue: ReadingQueue | None) -> list[Topic]:
+    return [] if queue is None else list(filter(None, map(node.image.topics.get, queue.topic_ids)))
+
+
+async def judge_group_deletions(node: Node, proposals: Sequence[GroupDeletion]) -> AsyncIterator[Consequence]:
     proposals = [proposal for proposal in proposals if may_describe_group(proposal.group_id)]
     usage = await read_usage(node, group_ids=(proposal.group_id for proposal in proposals))
-    image = node.image
-    read = {(each.topic_id, each.partition) for queue in usage.queues.values() for each in queue.partitions}
-    bounds = await read_bounds(node, read)
-    found = []
+    if topics := {topic.topic_id: topic for queue in usage.queues.values() for topic in _topics_of(node, queue)}:
+        await asyncio.gather(usage.read_bounds(partitions_of(topics.values())), usage.read_schedules())
     pace = Pace()
     for proposal in proposals:
         name = proposal.group_id
+        found: list[Consequence] = []
         if name in usage.queues and proposal.only is None:
-            found += caused_by([proposal], _of_queue(image, bounds, usage.queues[name]))
+            found += _of_queue(usage, usage.queues[name], _topics_of(node, usage.queues[name]))
         elif name in usage.groups:
-            found += caused_by([proposal], [_of_consumer_group(usage.groups[name], proposal.only)])
+            found.append(_of_consumer_group(usage.groups[name], proposal.only))
         elif not usage.knows(name):
             sentence = f"Could not count the offsets or jobs of group {name}, because its coordinator does not respond."
-            found += caused_by([proposal], [loss_now(sentence, unfinished_jobs=None)])
+            found.append(confirmed(loss_now(sentence, unfinished_jobs=None)))
+        for consequence in caused_by([proposal], found):
+            yield consequence
         await pace.pause_if_due()
-    return found
 
 
 def _of_consumer_group(group: ReadingGroup, only: Container[tuple[str, int]] | None) -> Consequence:
@@ -62,23 +77,18 @@ def _of_consumer_group(group: ReadingGroup, only: Container[tuple[str, int]] | N
     )
 
 
-def _of_queue(image: Image, bounds: Bounds, queue: ReadingQueue) -> Iterator[Consequence]:
+def _of_queue(usage: Usage, queue: ReadingQueue, topics: Sequence[Topic]) -> Iterator[Consequence]:
     name = queue.group_id
-    topics = filter(None, map(image.topics.get, queue.topic_ids))
     hidden_ids = {topic.topic_id for topic in topics if not may_describe_topic(topic.name)}
     partitions = [progress for progress in queue.partitions if progress.topic_id not in hidden_ids]
     if dead_count := sum(progress.dead_count for progress in partitions):
         letters = counted(dead_count, "dead letter")
         sentence = f"Queue {name} has {letters}, which can't be retried or resent afterwards."
-        yield loss_now(sentence, dead_letters=dead_count)
-    known = [
-        (progress, counts)
-        for progress in partitions
-        if (counts := bounds.get((progress.topic_id, progress.partition))) is not None
-    ]
+        yield confirmed(loss_now(sentence, dead_letters=dead_count))
+    yield from lost_schedules(usage, topics, f"will no longer wait for queue {name} after delivery")
+    known = [(each, counts) for each in partitions if (counts := usage.bounds.get((each.topic_id, each.partition)))]
     finished_count = sum(max(0, progress.start_offset - counts.start_offset) for progress, counts in known)
-    lags = [progress.lag for progress in partitions]
-    lag = None if None in lags or hidden_ids else sum(filter(None, lags))
+    lag = None if hidden_ids else jobs_before(usage, [shortening_at(usage, topic) for topic in topics], name)
     if hidden_ids:
         jobs = "may have jobs in topics that you may not describe"
     elif finished_count or lag != 0:
@@ -89,4 +99,78 @@ def _of_queue(image: Image, bounds: Bounds, queue: ReadingQueue) -> Iterator[Con
     else:
         return
     outlook = "will run the finished jobs again, or skip the unfinished jobs if it starts at the end of a topic"
-    yield loss_now(f"Queue {name} {jobs}. Its next worker {outlook}.", unfinished_jobs=lag)
+    sentence = f"Queue {name} {jobs}. Its next worker {outlook}."
+    if lag == 0:
+        yield loss_now(sentence, unfinished_jobs=0)
+    else:
+        sentence += " Without the queue, retention can delete the unfinished jobs at once."
+        yield confirmed(loss_now(sentence, unfinished_jobs=lag))
+
+
+async def judge_skips(node: Node, proposals: Sequence[Skipping]) -> AsyncIterator[Consequence]:
+    """Yield the jobs that the queues skip, and what the topics delete that name such a queue in `retention.queue`."""
+    groups = await read_usage(node, group_ids=(proposal.group_id for proposal in proposals))
+    pace = Pace()
+    for proposal in proposals:
+        name = proposal.group_id
+        found = []
+        if name in groups.queues or (proposal.creates_queue and groups.knows(name)):
+            found = await _of_skip(node, proposal, groups.queues.get(name))
+        elif not groups.knows(name):
+            sentence = f"Could not count the jobs that group {name} skips, because its coordinator does not respond."
+            found = [confirmed(loss_later(sentence, unfinished_jobs=None))]
+        for consequence in caused_by([proposal], found):
+            yield consequence
+        await pace.pause_if_due()
+
+
+async def _of_skip(node: Node, proposal: Skipping, queue: ReadingQueue | None) -> list[Consequence]:
+    name = proposal.group_id
+    topics, skips = await _resolve(node, proposal, queue)
+    passed = [(topic.topic_id, index) for topic in topics for index in skips[topic.name]]
+    usage = await read_usage(node, topics, counted=passed)
+    shortenings = [shortening_at(usage, topic, skips[topic.name]) for topic in topics]
+    has_unread_jobs = any(each.starts and keeps_unread_jobs(usage, each.topic) for each in shortenings)
+    is_unknown = has_unread_jobs or (topics and not usage.knows(name))
+    found = []
+    if (jobs_count := None if is_unknown else jobs_before(usage, shortenings, name)) != 0:
+        jobs = "the unfinished jobs" if jobs_count is None else f"up to {counted(jobs_count, 'unfinished job')}"
+        sentence = f"Retention can then delete {jobs} that queue {name} skips."
+        found.append(confirmed(loss_later(sentence, unfinished_jobs=jobs_count)))
+    for topic in (topic for topic in topics if topic.configs.get(RETENTION_QUEUE) == name):
+        if not may_describe_topic(topic.name):
+            found.append(confirmed(loss_now("A topic that you may not describe deletes the skipped records.")))
+            continue
+        sentence = f"With retention.queue, topic {topic.name} deletes all records before the first unfinished job of"
+        found.append(loss_now(f"{sentence} queue {name}."))
+        found += finished_job_losses(usage, topic, name, skips[topic.name])
+    return found
+
+
+async def _resolve(
+    node: Node, proposal: Skipping, queue: ReadingQueue | None
+) -> tuple[list[Topic], dict[str, dict[int, int]]]:
+    """Return the topics in which the queue moves forward, and its new offsets there. An unknown one is the end."""
+    present = {(each.topic_id, each.partition): each.start_offset for each in (queue.partitions if queue else ())}
+    partitions = proposal.partitions
+    if partitions is None:
+        partitions = [
+            (topic.name, index) for topic in _topics_of(node, queue) for index in range(len(topic.partitions))
+        ]
+    topics = {}
+    skips = defaultdict[str, dict[int, int]](dict)
+    deadline_s = asyncio.get_running_loop().time() + usage_module.COUNTING_S
+    pace = Pace()
+    for name, index in partitions:
+        if (topic := node.image.topic(name)) is None or index >= len(topic.partitions):
+            continue
+        old_offset = present.get((topic.topic_id, index), 0)
+        new_offset = MAX_INT64
+        with suppress(ApiError, RefusedError, TimeoutError):
+            async with asyncio.timeout_at(deadline_s):
+                new_offset = await proposal.new_offset(topic, index, old_offset)
+        if new_offset > old_offset:
+            topics[name] = topic
+            skips[name][index] = new_offset
+        await pace.pause_if_due()
+    return list(topics.values()), skips

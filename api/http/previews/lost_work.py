@@ -1,16 +1,17 @@
-"""Counts the unfinished jobs and the waiting dead letters that are lost when partitions get a new start.
+"""Counts the unfinished jobs, waiting dead letters and pending schedules that a change deletes or endangers.
 
-This is the one rule behind a trim, a retention and the deletion of a topic. Each of its consequences needs a
-confirmation, because the caller wants to delete records, and may not know that they are work.
+This is the one rule behind a trim, a setting, a seek and a deletion (Q12). Each of its consequences needs a
+confirmation, because the caller may not know that the records are work.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from api.http.previews.usage import NAMED_MAX, Usage, may_describe_group, may_describe_topic
-from api.http.routing.consequences import Consequence, loss_now
+from api.http.previews.usage import NAMED_MAX, TOO_MANY, Usage, may_describe_group, may_describe_topic
+from api.http.routing.consequences import Consequence, confirmed, loss_now
 from broker.shares.usage.readers import JobProgress
+from metadata.consequences import ConsequenceKind
 from metadata.image import Topic
 from metadata.integers import MAX_INT64
 from metadata.retention_changes import counted
@@ -58,47 +59,96 @@ class _QueueLoss:
         if new_start.keeps_some or may_count_finished_jobs or (new_start.has_transactions and progress.lag):
             self.is_exact = False
 
-    def consequences(self, group_id: str) -> Iterator[Consequence]:
-        if not self.is_known:
-            yield loss_now(f"Queue {group_id} will lose an unknown number of unfinished jobs.", unfinished_jobs=None)
-        elif self.jobs_count:
-            jobs = ("" if self.is_exact else "up to ") + counted(self.jobs_count, "unfinished job")
-            yield loss_now(f"Queue {group_id} will lose {jobs}.", unfinished_jobs=self.jobs_count)
-        if self.letters_count:
-            letters = counted(self.letters_count, "waiting dead letter")
-            yield loss_now(f"Queue {group_id} can no longer retry up to {letters}.", dead_letters=self.letters_count)
+
+def shortening_at(usage: Usage, topic: Topic, offsets: Mapping[int, int] | None = None) -> Shortening:
+    """Return the new starts at these offsets, by default the ends, without those that are known to delete no record."""
+    starts = {}
+    for index, offset in (ends_of(topic) if offsets is None else offsets).items():
+        counts = usage.bounds.get((topic.topic_id, index))
+        if counts is None or min(offset, counts.end_offset) > counts.start_offset:
+            starts[index] = NewStart(offset, has_transactions=counts is not None and counts.has_transactions)
+    return Shortening(topic, starts)
 
 
-def confirmed(consequence: Consequence) -> Consequence:
-    """Mark a consequence as one that a script must confirm."""
-    consequence.needs_confirmation = True
-    return consequence
+def ends_of(topic: Topic) -> dict[int, int]:
+    return dict.fromkeys(range(len(topic.partitions)), MAX_INT64)
 
 
-def lost_work(usage: Usage, shortenings: Sequence[Shortening], *, spared_id: str | None = None) -> list[Consequence]:
-    """Return what the queues lose by all these shortenings together, except for the queue `spared_id`."""
-    return list(map(confirmed, _consequences(usage, [each for each in shortenings if each.starts], spared_id)))
+def lost_work(
+    usage: Usage, shortenings: Sequence[Shortening], *, spared_id: str | None = None, is_certain: bool = True
+) -> list[Consequence]:
+    """Return what the queues lose by all these shortenings together, except for the queue `spared_id`.
 
-
-def _consequences(usage: Usage, shortenings: Sequence[Shortening], spared_id: str | None) -> Iterator[Consequence]:
+    Without `is_certain`, the partitions are only at risk of these shortenings.
+    """
+    shortenings = [each for each in shortenings if each.starts]
     losses = {name: loss for name, loss in _losses(usage, shortenings).items() if name != spared_id}
+    found = [*_of_queues(losses, is_certain=is_certain)]
+    if shortenings and not usage.is_complete:
+        sentence = f"Could not count the unfinished jobs of all queues, because {usage.gap_reason}."
+        found.append(loss_now(sentence, unfinished_jobs=None))
+    elif is_certain or spared_id is None:  # else the spared queue will be the one that reads them
+        for topic in [each.topic for each in shortenings if keeps_unread_jobs(usage, each.topic)][:NAMED_MAX]:
+            subject = f"Topic {topic.name}" if may_describe_topic(topic.name) else "A topic that you may not describe"
+            sentence = f"{subject} {'will' if is_certain else 'can'} lose jobs that no queue has read yet."
+            found.append(loss_now(sentence, unfinished_jobs=None))
+    for consequence in found:
+        consequence.kind = ConsequenceKind.LOSS_NOW if is_certain else ConsequenceKind.LOSS_LATER
+    return list(map(confirmed, found))
+
+
+def endangered_work(usage: Usage, topics: Sequence[Topic], *, spared_id: str | None = None) -> list[Consequence]:
+    """Return all jobs and dead letters that wait in these topics, for a change that can bring their deletion nearer."""
+    shortenings = [shortening_at(usage, topic) for topic in topics]
+    return lost_work(usage, shortenings, spared_id=spared_id, is_certain=False)
+
+
+def lost_schedules(usage: Usage, topics: Sequence[Topic], fate: str) -> list[Consequence]:
+    """Return the pending schedules of these topics. `fate` completes the sentence "3 scheduled records ..."."""
+    pending_count = usage.schedules_count(topics)
+    if pending_count is None:
+        reason = TOO_MANY if usage.is_too_large else "a node did not respond in time"
+        return [confirmed(loss_now(f"Could not count the scheduled records, because {reason}.", schedules=None))]
+    if not pending_count:
+        return []
+    if pending_count > (usage.schedules_count([topic for topic in topics if may_describe_topic(topic.name)]) or 0):
+        return [confirmed(loss_now(f"An unknown number of scheduled records {fate}.", schedules=None))]
+    return [confirmed(loss_now(f"{counted(pending_count, 'scheduled record')} {fate}.", schedules=pending_count))]
+
+
+def jobs_before(usage: Usage, shortenings: Sequence[Shortening], group_id: str) -> int | None:
+    """Return at most how many unfinished jobs one queue has before these starts, or None if it may have any number."""
+    loss = _losses(usage, shortenings).get(group_id, _QueueLoss())
+    is_known = loss.is_known and not (loss.is_hidden and loss.jobs_count)
+    return loss.jobs_count if is_known else None
+
+
+def keeps_unread_jobs(usage: Usage, topic: Topic) -> bool:
+    """Whether the topic's records are jobs that wait for a queue that does not read the topic yet."""
+    return topic.configs.get(RETENTION_JOBS) == "true" and not usage.job_queues(topic)
+
+
+def _of_queues(losses: Mapping[str, _QueueLoss], *, is_certain: bool) -> Iterator[Consequence]:
+    verb = "will" if is_certain else "can"
     named = [group_id for group_id, loss in losses.items() if not loss.is_hidden]
     named.sort(key=lambda group_id: (-losses[group_id].jobs_count, group_id))
     for group_id in named[:NAMED_MAX]:
-        yield from losses[group_id].consequences(group_id)
+        loss = losses[group_id]
+        if not loss.is_known:
+            yield loss_now(f"Queue {group_id} {verb} lose an unknown number of unfinished jobs.", unfinished_jobs=None)
+        elif loss.jobs_count:
+            jobs = ("" if loss.is_exact else "up to ") + counted(loss.jobs_count, "unfinished job")
+            yield loss_now(f"Queue {group_id} {verb} lose {jobs}.", unfinished_jobs=loss.jobs_count)
+        if loss.letters_count:
+            fate = "can no longer retry" if is_certain else "can lose"
+            letters = counted(loss.letters_count, "waiting dead letter")
+            yield loss_now(f"Queue {group_id} {fate} up to {letters}.", dead_letters=loss.letters_count)
     if others := [losses[group_id] for group_id in named[NAMED_MAX:]]:
         jobs_count = sum(loss.jobs_count for loss in others) if all(loss.is_known for loss in others) else None
-        sentence = f"{counted(len(others), 'more queue')} will lose unfinished jobs or dead letters too."
+        sentence = f"{counted(len(others), 'more queue')} {verb} lose unfinished jobs or dead letters too."
         yield loss_now(sentence, unfinished_jobs=jobs_count)
     if len(named) < len(losses):
         yield loss_now("A queue that you may not describe is affected.", unfinished_jobs=None)
-    if shortenings and not usage.is_complete:
-        reason = "a node runs the previous release" if usage.has_older_node else "some did not respond in time"
-        yield loss_now(f"Could not count the unfinished jobs of all queues, because {reason}.", unfinished_jobs=None)
-    unread = (each.topic for each in shortenings if usage.is_complete and not usage.job_queues(each.topic))
-    for topic in [topic for topic in unread if topic.configs.get(RETENTION_JOBS) == "true"][:NAMED_MAX]:
-        subject = f"Topic {topic.name}" if may_describe_topic(topic.name) else "A topic that you may not describe"
-        yield loss_now(f"{subject} will lose jobs that no queue has read yet.", unfinished_jobs=None)
 
 
 def _losses(usage: Usage, shortenings: Sequence[Shortening]) -> dict[str, _QueueLoss]:

@@ -68,6 +68,7 @@ class JobLosses(Answer):
     needs=(on_topic(Operation.DESCRIBE, NamedIn.BODY), on_group(Operation.DESCRIBE, NamedIn.ANSWER)),
     second_copy=SecondCopy.HARMLESS,
     consequences=NO_CONSEQUENCES,
+    only_reads=True,
     example={"topics": ["orders"]},
 )
 async def preview_trim(context: Context, body: PlannedTrims) -> JobLosses:

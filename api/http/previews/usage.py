@@ -1,4 +1,4 @@
-"""Asks the coordinators who uses some topics, and the leaders how many records there are.
+"""Asks the coordinators who uses some topics, and the leaders how many records there are (`Usage`).
 
 The nodes ask each other as nodes, so the results include what the client may not describe. Each rule must check that
 before it names or counts anything.
@@ -8,6 +8,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import Final
 from uuid import UUID
 
@@ -27,6 +28,9 @@ from wire.errors import RefusedError
 COUNTING_S: Final = 3.0
 """How long the judge waits for other nodes. What they have not told by then is reported as unknown."""
 NAMED_MAX: Final = 10
+PARTITIONS_MAX: Final = 10_000
+"""How many partitions the judge counts for one preview, because each takes memory. Beyond that, nothing is known."""
+TOO_MANY: Final = f"the change concerns more than {PARTITIONS_MAX:,} partitions"
 
 
 def may_describe_group(group_id: str) -> bool:
@@ -42,19 +46,25 @@ def names_text(names: Sequence[str]) -> str:
 
 
 class Usage:
-    """The queues and consumer groups that the coordinators have reported."""
+    """The queues, consumer groups, schedules and records that the other nodes have reported."""
 
     def __init__(self, node: Node) -> None:
         self.is_complete = False
         """Whether all coordinators have responded."""
-        self.has_older_node = False
-        """Whether a coordinator was not asked, because its release lacks the call."""
+        self.gap_reason = "some did not respond in time"
+        """Why some queues are unknown, unless `is_complete`."""
+        self.is_too_large = False
+        """Whether nobody was asked, because of `PARTITIONS_MAX`."""
+        self.bounds: dict[tuple[UUID, int], RecordCounts] = {}
+        """The first and the end offset by topic and partition. A partition is missing if it could not be counted."""
+        self._schedule_counts: dict[UUID, int] | None = None
         self.queues: dict[str, ReadingQueue] = {}
         self.groups: dict[str, ReadingGroup] = {}
         self._node = node
         self._answered_ids: set[int] = set()
         self._job_queues = defaultdict[UUID, list[ReadingQueue]](list)
         self._letter_queues = defaultdict[str, list[ReadingQueue]](list)
+        self._consumer_groups = defaultdict[str, list[ReadingGroup]](list)
 
     def job_queues(self, topic: Topic) -> list[ReadingQueue]:
         return self._job_queues.get(topic.topic_id, [])
@@ -62,6 +72,15 @@ class Usage:
     def letter_queues(self, topic: Topic) -> list[ReadingQueue]:
         """Return the queues whose dead letters go to the topic."""
         return self._letter_queues.get(topic.name, [])
+
+    def consumer_groups(self, topic: Topic) -> list[ReadingGroup]:
+        return self._consumer_groups.get(topic.name, [])
+
+    def schedules_count(self, topics: Sequence[Topic]) -> int | None:
+        """Return how many schedules of these topics are pending, or None if that is unknown."""
+        if self._schedule_counts is None:
+            return None if topics else 0
+        return sum(self._schedule_counts.get(topic.topic_id, 0) for topic in topics)
 
     def knows(self, group_id: str) -> bool:
         """Whether the group's coordinator has responded, so that a group that is not reported does not exist."""
@@ -71,8 +90,22 @@ class Usage:
             return self._node.groups.coordinator_of(group_id).broker_id in self._answered_ids
         return False
 
-    async def read(self, call: ListReaders) -> None:
+    async def read_schedules(self) -> None:
+        with suppress(RefusedError, OutcomeUnknownError, TimeoutError):
+            async with asyncio.timeout(COUNTING_S):
+                summaries = await self._node.coordinators.schedules.client.summaries()
+            self._schedule_counts = {summary.topic_id: summary.count for summary in summaries}
+
+    async def read_bounds(self, partitions: Iterable[tuple[UUID, int]]) -> None:
+        logs = await collect(CountedLog(*partition) for partition in islice(partitions, PARTITIONS_MAX + 1))
+        if len(logs) <= PARTITIONS_MAX:
+            found = await count_logs(self._node, logs)
+            self.bounds = dict(await collect(((log.topic_id, log.partition), counts) for log, counts in found.items()))
+
+    async def read_groups(self, call: ListReaders) -> None:
         """Ask all coordinators, again and again while some are missing, for at most `COUNTING_S`."""
+        if not call.topic_ids and not call.group_ids:
+            return
         responses: dict[int, Readers] = {}
         budget = RetryBudget(self._node, COUNTING_S)
         with suppress(TimeoutError):
@@ -88,6 +121,10 @@ class Usage:
             self._letter_queues[queue.letter_topic].append(queue)
             for topic_id in queue.topic_ids:
                 self._job_queues[topic_id].append(queue)
+            await pace.pause_if_due()
+        for _, group in sorted(self.groups.items()):
+            for name in group.offsets:
+                self._consumer_groups[name].append(group)
             await pace.pause_if_due()
 
     async def _ask_all(self, call: ListReaders, responses: dict[int, Readers]) -> bool:
@@ -105,24 +142,37 @@ class Usage:
         indexes = range(len(topic.partitions))
         leaders = {index: leader for index in indexes if (leader := image.leader_of(topic, index)) is not None}
         older = {index for index, leader in leaders.items() if leader.metadata_version_max < features.LISTED_READERS}
-        self.has_older_node = bool(older)
+        if older:
+            self.gap_reason = "a node runs the previous release"
         await gather(map(ask, sorted({leader.broker_id for index, leader in leaders.items() if index not in older})))
         answered = {index for response in responses.values() for index in response.coordinated}
         self.is_complete = answered.issuperset(indexes)
         return (answered | older).issuperset(indexes)
 
 
-async def read_usage(node: Node, topics: Iterable[Topic] = (), group_ids: Iterable[str] = ()) -> Usage:
-    """Return these groups, and those that use these topics. Nobody is asked if there are neither."""
+async def read_usage(
+    node: Node,
+    topics: Iterable[Topic] = (),
+    group_ids: Iterable[str] = (),
+    *,
+    counted: Sequence[tuple[UUID, int]] | None = None,
+    with_schedules: bool = False,
+) -> Usage:
+    """Return these groups, those that use these topics, and the bounds of the `counted` partitions, by default all."""
     usage = Usage(node)
-    call = ListReaders(frozenset(topic.topic_id for topic in topics), frozenset(group_ids))
-    if call.topic_ids or call.group_ids:
-        await usage.read(call)
+    distinct = {topic.topic_id: topic for topic in topics}
+    if partitions_count(distinct.values()) > PARTITIONS_MAX:
+        usage.is_too_large = True
+        usage.gap_reason = TOO_MANY
+        return usage
+    reads = [
+        usage.read_groups(ListReaders(frozenset(distinct), frozenset(group_ids))),
+        usage.read_bounds(partitions_of(distinct.values()) if counted is None else counted),
+    ]
+    if with_schedules:
+        reads.append(usage.read_schedules())
+    await asyncio.gather(*reads)
     return usage
-
-
-Bounds = dict[tuple[UUID, int], RecordCounts]
-"""The first and the end offset by topic and partition. A partition is missing if its leader does not respond."""
 
 
 async def count_logs(
@@ -135,9 +185,8 @@ async def count_logs(
     return {}
 
 
-async def read_bounds(node: Node, partitions: Iterable[tuple[UUID, int]]) -> Bounds:
-    found = await count_logs(node, await collect(CountedLog(*partition) for partition in partitions))
-    return dict(await collect(((log.topic_id, log.partition), counts) for log, counts in found.items()))
+def partitions_count(topics: Iterable[Topic]) -> int:
+    return sum(len(topic.partitions) for topic in topics)
 
 
 def partitions_of(topics: Iterable[Topic]) -> Iterable[tuple[UUID, int]]:

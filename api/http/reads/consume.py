@@ -148,6 +148,7 @@ FetchResults = dict[int, Batches | ApiError]
     needs=READ_TOPIC,
     second_copy=SecondCopy.HARMLESS,
     consequences=NO_CONSEQUENCES,
+    only_reads=True,
     body_is_optional=True,
     example={"from_beginning": True},
     path_values={"partition": "-"},

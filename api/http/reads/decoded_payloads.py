@@ -57,6 +57,7 @@ class DecodeResponse(Answer):
     needs=READ_TOPIC,
     second_copy=SecondCopy.HARMLESS,
     consequences=NO_CONSEQUENCES,
+    only_reads=True,
     example={"payloads": ["Ag=="], "schema_id": 1},
     errors={404: "the topic or the schema does not exist"},
 )

@@ -75,6 +75,7 @@ class CheckedPosition(Answer):
     needs=READ_TOPIC,
     second_copy=SecondCopy.HARMLESS,
     consequences=NO_CONSEQUENCES,
+    only_reads=True,
     example={"partitions": [{"partition_id": 0, "offset": 0}]},
     errors={409: "the position does not apply to the topic any more"},
     quota=READS,

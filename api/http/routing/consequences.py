@@ -7,7 +7,7 @@ rest it yields a `Proposal`, which the judge in `api/http/previews/` counts for 
 If it raises the error that the route would raise, such as 404, the change has no consequences.
 """
 
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 from typing import Any, Final, TypeVar
@@ -44,7 +44,7 @@ class Consequence(Answer):
     is_destructive: bool = True
     """Whether data or a permission is lost or put at risk. `kraft apply` then needs `--yes`."""
     needs_confirmation: bool = False
-    """Whether unfinished jobs, waiting dead letters or pending schedules are destroyed as a side effect, or may be.
+    """Whether unfinished jobs, waiting dead letters or pending schedules are deleted, or may be deleted sooner.
 
     It is also set if a replay may run a cancelled job. A command in a script then needs `-y`.
     """
@@ -113,20 +113,19 @@ class GroupDeletion(Proposal):
 
 @dataclass(frozen=True)
 class Skipping(Proposal):
-    """A queue finishes all jobs before these offsets, which are keyed by the topic's name and the partition."""
+    """A group moves. If it is a queue, it finishes all jobs before its new offsets."""
 
     group_id: str
-    offsets: Mapping[tuple[str, int], int]
+    partitions: Sequence[tuple[str, int]] | None
+    """The topics' names and the partitions. None stands for all partitions of the group's topics."""
+    new_offset: Callable[[Topic, int, int], Awaitable[int]]
+    """Returns the new offset in a topic's partition, given the present one. It may ask the partition's leader."""
+    creates_queue: bool
 
 
 @dataclass(frozen=True)
 class BrokerRemoval(Proposal):
     broker_id: int
-
-
-@dataclass(frozen=True)
-class VersionRise(Proposal):
-    version: int
 
 
 _decoder_of: Final[Callable[[type], msgspec.json.Decoder[Any]]] = cache(msgspec.json.Decoder)
@@ -207,6 +206,21 @@ def always(*consequences: Consequence) -> Consequences:
 
 NO_CONSEQUENCES: Final = always()
 """Declares that no request of a route loses data, ends a protection or stops other clients."""
+
+
+def confirmed(consequence: Consequence) -> Consequence:
+    """Mark a consequence as one that a script must confirm."""
+    consequence.needs_confirmation = True
+    return consequence
+
+
+def caused_by(proposals: Iterable[Proposal], consequences: Iterable[Consequence]) -> list[Consequence]:
+    """Note in the consequences which changes cause them."""
+    indexes = [proposal.change_index for proposal in proposals]
+    found = list(consequences)
+    for consequence in found:
+        consequence.change_indexes = indexes
+    return found
 
 
 def loss_now(sentence: str, **counts: int | None) -> Consequence:

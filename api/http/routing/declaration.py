@@ -91,6 +91,7 @@ class Details(TypedDict, total=False):
     consequences: Consequences
     quota: QuotaKey
     changes_state: bool
+    only_reads: bool
     is_stream: bool
     is_for_shippers: bool
 

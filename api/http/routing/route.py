@@ -94,6 +94,8 @@ class Route(NamedTuple):
     """The client's quota that requests to this route count against, if any."""
     changes_state: bool = False
     """Whether the route changes something although its method is GET, so that it is treated as a write."""
+    only_reads: bool = False
+    """Whether the route changes nothing although its method is POST, which it has only for the sake of its body."""
     is_stream: bool = False
     """Whether the answer is an endless stream. Its handler must itself end the stream when the client's rights end."""
     is_for_shippers: bool = False
@@ -111,6 +113,10 @@ class Route(NamedTuple):
     @property
     def is_write(self) -> bool:
         return self.changes_state or self.method not in READING_METHODS
+
+    @property
+    def changes_something(self) -> bool:
+        return self.is_write and not self.only_reads
 
     @property
     def has_json_body(self) -> bool:

@@ -183,6 +183,7 @@ async def _check_given(request: web.Request, source: SchemaSource) -> SchemaSour
     "lookUpSchema",
     needs=DESCRIBE_SUBJECT,
     consequences=NO_CONSEQUENCES,
+    only_reads=True,
     body=RegisterSchemaRequest,
     example={"schema": _A_SCHEMA},
 )
@@ -239,6 +240,7 @@ async def register_audited(client: SchemaClient, call: calls.RegisterSchema) -> 
     "checkCompatibility",
     needs=DESCRIBE_SUBJECT,
     consequences=NO_CONSEQUENCES,
+    only_reads=True,
     body=CheckSchemaRequest,
     example={"schema": _A_SCHEMA},
 )
@@ -253,6 +255,7 @@ async def check_against_subject(request: web.Request, query: CheckQuery) -> Comp
     "checkCompatibilityWithVersion",
     needs=DESCRIBE_SUBJECT,
     consequences=NO_CONSEQUENCES,
+    only_reads=True,
     body=CheckSchemaRequest,
     example={"schema": _A_SCHEMA},
 )

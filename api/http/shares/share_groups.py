@@ -218,7 +218,7 @@ def _http_workers(views: list[PartitionView]) -> list[HttpWorkerData]:
     "resetKraftShareGroupOffsets",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.RESOLVES_AGAIN,
-    consequences=reset_consequences,
+    consequences=partial(reset_consequences, is_share=True),
     via=partial(at_coordinator, makes_topic=True),
     example={"topics": ["orders"], "to": "earliest", "dry_run": True},
     path_values=A_SHARE_GROUP,

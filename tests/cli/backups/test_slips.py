@@ -114,14 +114,16 @@ async def test_a_deletion_counts_schedules_and_jobs_and_the_log_has_the_queues_p
     await kraft(source, "topic", "delete", "t", code=1)
     assert asked[0].splitlines() == [
         "Topic t has up to 10 records.",
+        "Group readers will lose up to 9 unread records.",
         "1 scheduled record will never be delivered.",
         "Queue payers will lose 4 unfinished jobs.",
         f"Delete topic t on cluster {source.cluster.cluster_id} at {source.servers}?",
     ]
     monkeypatch.setattr(Invocation, "may_prompt", False)
     with capture_logs() as events:
-        await kraft(source, "group", "seek", "payers", "--to", 7)
-        warning = (await kraft(source, "group", "delete", "payers", "readers")).err
+        await kraft(source, "group", "seek", "payers", "--to", 7, "-y")
+        warning = (await kraft(source, "group", "delete", "payers", "readers", code=1)).err
+        await kraft(source, "group", "delete", "payers", "readers", "-y")
     assert "Queue payers has 3 unfinished jobs, and its topics still hold about 7 finished jobs." in warning
     assert "Group readers has offsets in 1 partition, and 9 unread records." in warning
     old = [(one["change"], one["old"]) for one in events if "old" in one]

@@ -41,7 +41,7 @@ async def test_m4_a_job_that_is_retried_at_the_source_after_a_copy_runs_here(kra
 
 async def test_m5_a_promotion_refuses_while_the_state_here_lacks_a_letter(kraft, mirror, promote, source, target):
     await mirror()
-    await kraft(target, "group", "seek", "q", "--to", "3")
+    await kraft(target, "group", "seek", "q", "--to", "3", "-y")
     jobs = await acquire(source, timeout=30_000)
     await acknowledge(source, reject=[jobs[3, 1]])
     await until(lambda: source.node.shares.coordinator.group("q").partitions()[0][1].dead_count == 2)

@@ -1,6 +1,4 @@
-"""No change of settings lets a job or a dead letter disappear unless the judge has said so, and scripts are stopped."""
-
-from random import Random
+"""The judge counts the jobs and dead letters that a change deletes or endangers, and scripts are stopped (Q12)."""
 
 import pytest
 
@@ -9,18 +7,6 @@ from metadata.image import LATEST_METADATA_VERSION
 from tests.simulation.queues.sites import scenario
 
 C = "/v3/clusters/-"
-QUEUES_COUNT = 8
-OF_TOPICS = {
-    "retention.ms": ["1000", "5000", "86400000", "-1", None],
-    "retention.waits": ["true", "true", None],
-    "retention.bytes": ["1", "100000", None],
-    "cleanup.policy": ["compact", "compact,delete", "", None],
-    "retention.queue": ["fast", None],
-    "retention.jobs": ["true", "false"],
-    "segment.ms": ["1000"],
-    "min.compaction.lag.ms": ["0", "86400000"],
-}
-OF_BROKERS = {"log.retention.ms": ["1000", "-1", None], "log.retention.bytes": ["1", None, None]}
 
 
 async def make_queue(site, name, *, has_copies):
@@ -52,57 +38,23 @@ async def has_all_work(site, name, *, has_copies):
     return needed <= await offsets_of(site, name) and await offsets_of(site, f"dlq.{name}") == {0, 1}
 
 
-async def change_at_random(site, seed):
-    random = Random(seed)
-    copies = {f"q{number}x": random.random() < 0.7 for number in range(QUEUES_COUNT)}
-    for name, has_copies in copies.items():
-        await make_queue(site, name, has_copies=has_copies)
-    await site.run(f"group seek fast --to end -t {','.join(copies)} --queue")
-    assert all([await has_all_work(site, name, has_copies=has_copies) for name, has_copies in copies.items()])
-    warned = set()
-    intact = set(copies)
-    for round_number in range(3):
-        paths = [f"/topics/{random.choice(['', '', 'dlq.'])}{name}/configs:alter" for name in copies]
-        choices = [(path, OF_TOPICS) for path in paths] + [("/broker-configs:alter", OF_BROKERS)] * (round_number == 2)
-        for path, table in choices:
-            values = {name: random.choice(table[name]) for name in random.sample(sorted(table), random.randint(1, 2))}
-            rows = [
-                {"name": k, "operation": "DELETE"} if v is None else {"name": k, "value": v} for k, v in values.items()
-            ]
-            change = {"method": "POST", "path": C + path, "body": {"data": rows}}
-            found = (await site.must("POST", "/changes:preview", {"changes": [change]}))["consequences"]
-            said = " ".join(each["sentence"] for each in found if each["is_destructive"])
-            warned.update(
-                name for name in copies if f"ueue {name}" in said or f"{name}," in said or f", {name}" in said
-            )
-            await site.must("POST", path, change["body"])
-        await site.wait(8)
-        intact = {name for name in sorted(intact) if await has_all_work(site, name, has_copies=copies[name])}
-        assert copies.keys() - intact <= warned, (seed, round_number)
-    return len(copies) - len(intact), len(copies) - len(warned)
-
-
-@pytest.mark.long
-def test_the_judge_foretells_each_job_and_dead_letter_that_a_change_of_settings_deletes():
-    outcomes = []
-
-    async def play(site, seed):
-        outcomes.append(await change_at_random(site, seed))
-
-    for seed in range(6):
-        scenario(settings=("log.cleaner.backoff.ms=1000",))(play)(seed)
-    lost_count, unwarned_count = map(sum, zip(*outcomes, strict=True))
-    assert (lost_count > 5, unwarned_count > 0) == (True, True), "the changes must both hit and miss"
-
-
 @scenario()
 async def test_a_script_needs_yes_only_to_destroy_work_as_a_side_effect(site):
     await make_queue(site, "mails", has_copies=True)
-    await site.create("plain", 2, "-c retention.ms=-1")
+    await site.create("plain", 4, "-c retention.ms=-1")
+    await site.run("group seek billing --to 1 -t plain")
+    await site.create("idle", 0)
+    await site.run("group seek idle --to start -t idle --queue")
+    await site.wait(60)  # until the queue has no workers
     for command, words in (
         ("topic delete mails", "will lose 3 unfinished jobs"),
         ("topic trim mails -o end -q", "will lose 3 unfinished jobs"),
         ("topic config mails -c retention.ms=1", "will lose 3 unfinished jobs"),
+        ("topic config mails -c retention.ms=30d", "Queue mails can lose 3 unfinished jobs"),
+        ("topic config dlq.mails -c retention.bytes=1GB", "Queue mails can lose up to 2 waiting dead letters"),
+        ("group config mails -c errors.deadletterqueue.topic.name=", "drops its failed jobs"),
+        ("group seek mails --to end", "can then delete up to 3 unfinished jobs"),
+        ("group delete mails", "retention can delete the unfinished jobs at once"),
         ("topic delete dlq.mails", "up to 2 waiting dead letters"),
     ):
         refused = await site.cluster.kraft(*command.split(), says_yes=False)
@@ -111,7 +63,9 @@ async def test_a_script_needs_yes_only_to_destroy_work_as_a_side_effect(site):
         )
     assert await has_all_work(site, "mails", has_copies=True)
     for command, words in (
-        ("topic config mails -c retention.ms=30d", "can lose the unfinished jobs of queue mails"),
+        ("topic config idle -c retention.ms=30d", "can lose the unfinished jobs of queue idle"),
+        ("group seek mails --to start", ""),
+        ("topic trim plain -o 2", "Group billing will lose up to 1 unread record."),
         ("topic delete plain", "Topic plain has up to 2 records"),
     ):
         warned = await site.cluster.kraft(*command.split(), says_yes=False)

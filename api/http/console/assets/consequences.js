@@ -5,6 +5,7 @@ import { notice } from "./notices.js";
 import { addressOf, methodOf } from "./request.js";
 
 const CHANGES_AT_ONCE = 10_000;
+const TOO_LARGE = 413; // the node asks for fewer changes at once
 
 /** A request as `call` would send it, for the `changes` of a dialog. */
 export function changeOf(operation, parameters = {}, body = undefined) {
@@ -20,11 +21,18 @@ function textOf({ method, path, body = {} }) {
 /** Returns the node's `{consequences, invalid}` for these changes. `read` is that of a dialog. */
 export async function judge(read, changes) {
   const verdict = { consequences: [], invalid: [] };
-  for (let start = 0; start < changes.length; start += CHANGES_AT_ONCE) {
-    const some = changes.slice(start, start + CHANGES_AT_ONCE);
-    const { consequences, invalid } = await read("previewKraftChanges", {}, `{"changes":[${some.map(textOf)}]}`);
-    verdict.consequences.push(...consequences);
-    verdict.invalid.push(...invalid);
+  let count = Math.min(changes.length, CHANGES_AT_ONCE);
+  for (let start = 0; start < changes.length; ) {
+    const some = changes.slice(start, start + count);
+    try {
+      const { consequences, invalid } = await read("previewKraftChanges", {}, `{"changes":[${some.map(textOf)}]}`);
+      verdict.consequences.push(...consequences);
+      verdict.invalid.push(...invalid);
+      start += some.length;
+    } catch (error) {
+      if (error.status !== TOO_LARGE || some.length === 1) throw error;
+      count = Math.ceil(some.length / 2);
+    }
   }
   return verdict;
 }

@@ -29,7 +29,7 @@ function withoutNames(key, value) {
 
 /** `signal` aborts when the user leaves the page. */
 export function createTrial(operation, document, signal) {
-  const isWrite = operation.method !== "GET";
+  const isWrite = operation["x-changes-state"] === true;
   const parameters = (operation.parameters ?? [])
     .map((one) => resolve(one, document))
     .map((one) => ({ ...one, input: inputOf(one) }));
@@ -75,7 +75,7 @@ export function createTrial(operation, document, signal) {
       "curl -sS",
       operation.path.endsWith(":stream") && "-N",
       ...curlAccess(),
-      !(options.method === "GET" || (options.method === "POST" && body)) && `-X ${options.method}`,
+      options.method !== (body ? "POST" : "GET") && `-X ${options.method}`,
       quoted((connection.get().node ?? HOME) + address),
       ...Object.entries(options.headers).map(([name, value]) => `-H ${quoted(`${name}: ${value}`)}`),
       body && `--data-raw ${quoted(options.body)}`,

@@ -16,7 +16,8 @@ TOPICS = {
         "schema.validation.payload": "true",
     },
     "waiting": {"retention.ms": "86400000", "retention.waits": "true"},
-    "copy": {"mirror.source": "elsewhere"},
+    "copy": {"mirror.source": "elsewhere", "retention.bytes": "1000000", "retention.jobs": "true"},
+    "limited": {"cleanup.policy": "compact,delete", "retention.ms": "86400000"},
     "dlq.compacted": {"cleanup.policy": "compact"},
 }
 GROUPS = {"ordered": {"share.order": "key"}, "bare": {"errors.deadletterqueue.topic.name": ""}}
@@ -32,7 +33,7 @@ def preparations():
         yield "POST", "/topics", {"topic_name": name, "partitions_count": 1, "configs": rows(settings)}
     for name, settings in GROUPS.items():
         yield "POST", f"/groups/{name}/configs:alter", {"data": rows(settings)}
-    yield "PUT", f"/share-groups/{QUEUE}", {"topics": ["jobs", "waiting"]}
+    yield "PUT", f"/share-groups/{QUEUE}", {"topics": ["jobs", "waiting", "limited"]}
     for _ in range(3):
         yield "POST", "/topics/jobs/records", {"value": {"type": "STRING", "data": "job"}}
 
@@ -74,6 +75,11 @@ SETTINGS = [Setting(*row) for row in (
     ("topic", "dlq.mails", "errors.deadletterqueue.group.enable", "false", "no longer write the dead letters"),
     ("topic", "jobs", "retention.queue", "other", "There is no queue other"),
     ("topic", "guarded", "retention.jobs", "false", "will delete its jobs unrun"),
+    ("topic", "limited", "segment.ms", "1000", "segments close sooner"),
+    ("topic", "limited", "max.compaction.lag.ms", "1000", "compaction acts sooner"),
+    ("topic", "limited", "delete.retention.ms", "1000", "A job without a value is a tombstone"),
+    ("topic", "limited", "message.timestamp.type", "LogAppendTime", "goes by timestamps"),
+    ("topic", "jobs", "min.insync.replicas", "5", "the failure of one node can stop the writes to topic jobs"),
     ("topic", "state", "delete.retention.ms", "1", "tombstones after 1 ms instead of 1 day"),
     ("topic", "state", "min.compaction.lag.ms", "0", "replaced records after 0 ms instead of 1 minute"),
     ("topic", "guarded", "confluent.key.schema.validation", None, "do not fit a schema"),
@@ -99,6 +105,8 @@ SETTINGS = [Setting(*row) for row in (
     ("group", "billing", "consumer.stuck.timeout.ms", "-1", "no longer reports a stuck consumer"),
     ("broker", "", "log.retention.bytes", "1000000", "can lose the unfinished jobs of queue mails"),
     ("broker", "", "log.retention.ms", "30", "The default retention.ms changes from 7 days to 30 ms"),
+    ("broker", "", "log.cleaner.backoff.ms", "10", "a compacted topic can lose the unfinished jobs of queue mails"),
+    ("broker", "", "min.insync.replicas", "3", "the failure of one node can stop the writes to each topic"),
     ("broker", "", "controller.quorum.wanted.voters", "1", "The number of voters falls to 1"),
     ("broker", "", "controller.quorum.wanted.voters", "0", "no longer replaces a lost voter"),
     ("broker", "", "auto.replica.moves", "off", "no longer replaces the replicas"),
@@ -234,6 +242,7 @@ REQUESTS = {name: Request(*row) for name, row in {
         "acl grant alice read jobs --deny",
     ),
     "batchCreateKafkaAcls": ("POST /acls:batch", {"data": [acl("*", "ALL", "DENY")]}, "A new deny restricts"),
+    "pollConsumerInstance": ("GET //consumers/billing/instances/one/records", None, "moves group billing past"),
     "deleteKafkaAcls": (
         f"DELETE /acls?{_ALICE_ACLS}", None, "A permission of alice ends", "acl revoke alice read jobs",
         "[users.alice]\nallow = []",

@@ -18,7 +18,7 @@ from cli.applying.settings import LEFT_ALONE
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation
 from metadata.broker_settings import DYNAMIC_SETTINGS
-from metadata.consequences import Needs
+from metadata.consequences import REMOTE_RECORDS
 from metadata.group_configs import DEAD_LETTER_TOPIC, GROUP_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS, ConfigType, TopicConfig
 from tests.api.http.harness.logins import basic
@@ -29,8 +29,8 @@ from tests.waiting import until
 
 CONFIGS = [*TOPIC_CONFIGS.values(), *GROUP_CONFIGS.values(), *(each.config for each in DYNAMIC_SETTINGS.values())]
 WITH_CONSEQUENCES = {each.name for each in routes() if each.consequences not in (None, NO_CONSEQUENCES)}
-NOT_IN_THIS_CLUSTER = (Needs.REMOTE_JOBS, Needs.WAITING_LETTERS)
-"""These effects need remote storage, and an older metadata version."""
+NOT_IN_THIS_CLUSTER = REMOTE_RECORDS
+"""These effects need remote storage."""
 
 
 def test_a_setting_or_a_write_without_a_declaration_is_refused():
@@ -139,7 +139,7 @@ async def test_the_command_and_apply_show_the_nodes_sentences_for_each_effect_of
         command = f"{setting.kind} config {setting.owner} {option}" if is_offered else None
         file = file_of(setting) if is_offered and setting.name not in LEFT_ALONE else None
         said += await check_interfaces(real, monkeypatch, setting, command=command, file=file)
-    effects = {effect for config in CONFIGS for effect in config.effects if effect.needs not in NOT_IN_THIS_CLUSTER}
+    effects = {effect for config in CONFIGS for effect in config.effects if effect not in NOT_IN_THIS_CLUSTER}
     assert [each.sentence for each in effects if not any(re.search(pattern_of(each), text) for text in said)] == []
 
 

@@ -237,13 +237,14 @@ async def test_the_commands_warn_before_the_setting_or_a_seek_deletes_records_an
     configure = "topic", "config", queue.name, "-c", f"retention.queue={queue.name}"
     await finish(queue, "accept", "accept")
     assert "will go" not in (await run_command(nodes, capfd, "group", "seek", queue.name, "--by", 1))[1]
+    await run_command(nodes, capfd, "group", "seek", queue.name, "--by", 1, "-y")
     await nodes.commit(f"{queue.name}-audit", {(queue.name, 0): 1})
     code, output = await run_command(nodes, capfd, *configure)
     assert (code, "About 3 records will go" in output, f"them: {queue.name}-audit." in output) == (0, True, True)
     assert "Warning" not in (await run_command(nodes, capfd, *configure))[1]
     assert "will go" not in (await run_command(nodes, capfd, "group", "seek", queue.name, "--by", -1))[1]
     code, output = await run_command(nodes, capfd, "group", "seek", queue.name, "--to", "end")
-    assert (code, "About 5 records will go" in output, f"them: {queue.name}-audit." in output) == (0, True, True)
+    assert (code, "About 5 records will go" in output, f"them: {queue.name}-audit." in output) == (1, True, True)
 
 
 async def test_q10_jobs_that_wait_behind_an_urgent_topic_stay(nodes):

@@ -98,7 +98,7 @@ async def test_q1_a_seek_forwards_skips_a_stuck_job_and_keeps_all_other_states(n
     assert (code, "This skips up to 1 unfinished job." in output) == (0, True)
     assert ("This runs" in output, "This clears" in output) == (False, False)
     for shift in (0, 1):
-        assert (await run_command(nodes, capfd, *seek, "--by", shift))[0] == 0
+        assert (await run_command(nodes, capfd, *seek, "--by", shift, "-y"))[0] == 0
     await jobs.queue.described(lag=1, delayed_count=1, dead_count=2)
     assert await jobs.queue.acquire() == []
     assert (await retry(jobs.queue))["cleared_count"] == 2
@@ -124,9 +124,9 @@ async def test_q1_a_repeated_skip_is_no_replay_although_the_start_has_passed_its
 async def test_a_seek_to_a_time_says_that_it_skips_an_older_job_and_can_replay(nodes, capfd):
     jobs = await Jobs.create(nodes, "delayed", "done")
     code, output = await run_command(nodes, capfd, "group", "seek", jobs.queue.name, "--to", "@2100-01-01")
-    assert (code, "skips up to 1 unfinished job" in output, "--replay" in output) == (0, True, True)
+    assert (code, "skips up to 1 unfinished job" in output, "--replay" in output) == (1, True, True)
     jobs = await Jobs.create(nodes, "delayed", "done", "done")
-    assert (await run_command(nodes, capfd, "group", "seek", jobs.queue.name, "--to", 2, "--replay"))[0] == 0
+    assert (await run_command(nodes, capfd, "group", "seek", jobs.queue.name, "--to", 2, "--replay", "-y"))[0] == 0
     assert [job["offset"] for job in await jobs.queue.acquire(timeout=30_000)] == [2]
 
 

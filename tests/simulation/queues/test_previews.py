@@ -1,0 +1,138 @@
+"""A preview is refused beyond its limits, commands split theirs, and each change asks only what it must."""
+
+import pytest
+
+from tests.simulation.queues.sites import scenario
+
+pytestmark = pytest.mark.ci
+
+C = "/v3/clusters/-"
+RECORD = {"value": {"type": "STRING", "data": "job"}}
+
+
+def setting(path, value):
+    return {"method": "PUT", "path": C + path, "body": {"value": value}}
+
+
+async def preview(site, *changes):
+    return await site.world.ask("POST", "/changes:preview", {"changes": changes})
+
+
+async def consequences(site, *changes):
+    status, answer = await preview(site, *changes)
+    assert (status, answer["invalid"]) == (200, []), answer
+    return answer["consequences"]
+
+
+def limit_partitions(monkeypatch, count):
+    for module in ("usage", "judge", "topic_rules"):
+        monkeypatch.setattr(f"api.http.previews.{module}.PARTITIONS_MAX", count)
+
+
+async def make_queue(site):
+    await site.run("topic create a b c -p 2")
+    await site.must("PUT", "/share-groups/mails", {"topics": ["a", "b", "c"]})
+    for _ in range(3):
+        await site.must("POST", "/topics/c/partitions/0/records", RECORD)
+
+
+@pytest.mark.filterwarnings("ignore:Sending a large body")
+@scenario()
+async def test_a_preview_beyond_a_limit_is_refused(site):
+    await site.run("topic create wide -p 2")
+    change = setting("/topics/wide/configs/retention.ms", "100000")
+    for changes, status, words in (
+        ([change | {"path": "/?" + 8190 * "a"}], 400, "8190"),
+        ([change | {"body": {"value": (4 << 20) * "1"}}], 413, "above 4194304 bytes: preview fewer"),
+        (5001 * [change], 413, "more than 10,000 partitions: preview fewer"),
+    ):
+        refused_status, error = await preview(site, *changes)
+        assert (refused_status, words in error["message"]) == (status, True), error
+
+
+def test_a_single_change_of_too_many_partitions_gets_unknown_counts_and_a_command_splits_several(monkeypatch):
+    async def play(site):
+        await make_queue(site)
+        limit_partitions(monkeypatch, 3)
+        for name, value, needs_confirmation in (("log.retention.bytes", "1", True), ("log.retention.ms", "1", False)):
+            found = await consequences(site, setting(f"/broker-configs/{name}", value))
+            assert (found[0]["counts"]["records"], found[0]["needs_confirmation"]) == (None, needs_confirmation)
+        losses = await site.must("POST", "/trim-preview", {"topics": ["a", "b", "c"]})
+        assert (losses["is_complete"], "concerns more than" in losses["warning"]) == (False, True)
+        refused = await site.cluster.kraft("topic", "delete", "a", "b", "c", says_yes=False)
+        assert (refused.exit_code, "mails will lose 3 unfinished jobs" in refused.stderr) == (1, True), refused
+
+    scenario()(play)()
+
+
+def test_too_many_consequences_are_refused_or_shortened(monkeypatch):
+    async def play(site):
+        await make_queue(site)
+        monkeypatch.setattr("api.http.previews.judge.LISTED_BYTES_MAX", 1)
+        deletion = {"method": "DELETE", "path": f"{C}/topics/c"}
+        assert (await preview(site, deletion, deletion))[0] == 413
+        _, rest = await consequences(site, deletion)
+        assert (rest["needs_confirmation"], "more consequences" in rest["sentence"]) == (True, True)
+
+    scenario()(play)()
+
+
+@scenario()
+async def test_a_change_that_can_only_keep_more_needs_no_confirmation(site):
+    await make_queue(site)
+    await site.run("topic config c -c cleanup.policy=compact,delete -c retention.ms=1d -c retention.bytes=1GB")
+    for name, value in (
+        ("retention.ms", "-1"),
+        ("retention.waits", "true"),
+        ("retention.bytes", "2000000000"),
+        ("retention.jobs", "true"),
+        ("cleanup.policy", "delete"),
+        ("segment.ms", "9999999999"),
+        ("max.compaction.lag.ms", "9999999999"),
+        ("min.cleanable.dirty.ratio", "0.9"),
+    ):
+        assert await consequences(site, setting(f"/topics/c/configs/{name}", value)) == [], name
+    for body in ({"to": "earliest"}, {"shift": -1}, {"offset": 0}, {"timestamp": 0}, {"to": "latest", "topics": ["a"]}):
+        seek = {"method": "POST", "path": f"{C}/share-groups/mails/offsets:reset", "body": body}
+        assert [each for each in await consequences(site, seek) if each["needs_confirmation"]] == [], body
+
+
+@scenario()
+async def test_a_seek_in_any_form_counts_the_jobs_that_another_queue_loses(site):
+    await make_queue(site)
+    await site.must("PUT", "/share-groups/audit", {"topics": ["c"]})
+    await site.run("topic config c -c retention.queue=mails")
+    for body in ({"to": "latest"}, {"shift": 9}, {"offset": 3}, {"timestamp": 2**41, "topics": ["c"]}):
+        seek = {"method": "POST", "path": f"{C}/share-groups/mails/offsets:reset", "body": body}
+        asked = [each["sentence"] for each in await consequences(site, seek) if each["needs_confirmation"]]
+        assert "Queue audit will lose 3 unfinished jobs." in asked, body
+
+
+@scenario()
+async def test_pending_schedules_make_a_risk_need_a_confirmation(site):
+    await make_queue(site)
+    await site.must("POST", "/topics/a/schedules", {"id": "later", "delay_s": 3600, "value": None})
+    found = await consequences(site, setting("/topics/a/configs/retention.bytes", "1"))
+    assert [each["counts"] for each in found if each["needs_confirmation"]] == [{"schedules": 1}]
+
+
+@scenario(nodes_count=3)
+async def test_consequences_that_lose_no_work_stop_no_script(site):
+    await site.run("topic create orders -p 1 -r 3 -c min.insync.replicas=1")
+    acl = {"resource_type": "TOPIC", "resource_name": "*", "pattern_type": "LITERAL", "principal": "User:*"}
+    acl |= {"host": "*", "operation": "ALL", "permission": "ALLOW"}
+    for change, words in (
+        (setting("/topics/orders/configs/min.insync.replicas", "3"), "the failure of one node can stop the writes"),
+        ({"method": "POST", "path": f"{C}/acls", "body": acl}, "every user may do everything with every topic"),
+        ({"method": "GET", "path": "/consumers/billing/instances/one/records"}, "moves group billing"),
+    ):
+        (found,) = await consequences(site, change)
+        assert (words in found["sentence"], found["is_destructive"], found["needs_confirmation"]) == (
+            True,
+            False,
+            False,
+        )
+    assert await consequences(site, setting("/topics/orders/configs/min.insync.replicas", "2")) == []
+    await site.run("topic config orders -c min.insync.replicas=3")
+    assert await consequences(site, setting("/topics/orders/configs/min.insync.replicas", "4")) == []
+    assert await consequences(site, {"method": "GET", "path": f"{C}/topics/orders"}) == []
