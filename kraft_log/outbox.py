@@ -26,11 +26,13 @@ from msgspec import Struct, json, structs
 from kraft_log._clock import monotonic
 from kraft_log._durations import in_seconds
 from kraft_log.client import Client
+from kraft_log.core import vitals
 from kraft_log.core.access import redirection
 from kraft_log.core.databases import tables
 from kraft_log.core.databases.access import call_as_main, database_of, link_of, with_blocking
-from kraft_log.core.databases.database import Joined, Link, in_thread
+from kraft_log.core.databases.database import Access, Joined, Link, in_thread
 from kraft_log.core.databases.dialects import check_dialect
+from kraft_log.core.databases.own_connection import call_apart
 from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.outbox.eager_jobs import eager_status
 from kraft_log.core.outbox.inspection import missing_names, unread_tables
@@ -39,6 +41,8 @@ from kraft_log.core.outbox.rows import NewRow, Schema, row_id_of
 from kraft_log.core.outbox.store import Failure, Found, Store
 from kraft_log.core.outbox.tables import TABLES
 from kraft_log.core.queues.handlers import enable_log
+from kraft_log.core.requests.session import CALLS
+from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.core.tracing import unsampled
 from kraft_log.errors import Unavailable
 from kraft_log.records import CancelOutcome, JobStatus, Message, check_write_schema, to_bytes
@@ -136,7 +140,8 @@ class Outbox:
         With `delay_s` or `at`, the row waits in the table until then, and later rows of its key overtake it.
 
         `schema` is True or the name of a subject, as in `Client.send`. The value is encoded when the relay sends it.
-        The default `schema_version` is the latest at that time.
+        Without `schema_version`, the relay then chooses the version as `Client.send` does. A row that its schema
+        refuses is tried again when the subject gets a new version.
         """
         row = _new_row(topic, Message(value, key, headers), delay_s, at, schema, schema_version)
         row.insert(tx, self._store.place)
@@ -220,25 +225,28 @@ class Outbox:
         SQLAlchemy. A rollback then undoes the cancel of a row, and `Unavailable` is raised without a wait.
         """
         row_id = _row_id(ref)
-        if self._database.dialect == "sqlite" and (link := self._callers_link(tx)) is not None:
-            return self._outcome_of(self._remove_in(link, row_id))
-        began_s = monotonic()
-        while (found := self._store.find(row_id)).ref is None and found.status not in _CANCEL_OUTCOMES:
-            if found.status != "claimed":
-                self._store.cancel(row_id)  # a relay may be faster, which the next look shows
-            elif monotonic() < began_s + self._client._parts.session.timeout_s:
-                time.sleep(_POLL_S)
-            else:
-                break
+        link = self._database.callers_link() if tx is None else link_of(tx, self._database)
+        if link is None:
+            return self._outcome_of(self._remove(row_id))
+        found = self._find_or_remove_in(link, row_id)
+        if not self._joins_cancels:
+            committed = self._remove(row_id)
+            found = self._remove_uncommitted(link, row_id) if _is_uncommitted(found, committed) else committed
         return self._outcome_of(found)
 
     async def acancel(self, ref: str, *, tx: object = None) -> CancelOutcome:
         """Do the same as `cancel`."""
-        if tx is None or self._database.dialect != "sqlite":
+        if tx is None:
             return await in_thread(self._database, lambda: self.cancel(ref))
-        found = await with_blocking(
-            tx, lambda blocking: self._remove_in(link_of(blocking, self._database), _row_id(ref))
-        )
+        row_id = _row_id(ref)
+
+        async def in_tx(function: Callable[[Link, str], Found]) -> Found:
+            return await with_blocking(tx, lambda blocking: function(link_of(blocking, self._database), row_id))
+
+        found = await in_tx(self._find_or_remove_in)
+        if not self._joins_cancels:
+            committed = await in_thread(self._database, lambda: self._remove(row_id))
+            found = await in_tx(self._remove_uncommitted) if _is_uncommitted(found, committed) else committed
         return await in_thread(self._database, lambda: self._outcome_of(found))
 
     def status(self) -> OutboxStatus:
@@ -299,9 +307,6 @@ class Outbox:
         """Do the same as `drop`."""
         return await in_thread(self._database, lambda: self.drop(rows))
 
-    def _callers_link(self, tx: object) -> Link | None:
-        return self._database.callers_link() if tx is None else link_of(tx, self._database)
-
     def _joined(self, link: Link) -> Store:
         self._store.place.prefix_for(link)  # it refuses another database
         return Store(self._store.place, Joined(link))
@@ -314,12 +319,39 @@ class Outbox:
             return await in_thread(self._database, lambda: function(self._store))
         return await with_blocking(tx, lambda blocking: function(self._store_in(blocking)))
 
-    def _remove_in(self, link: Link, row_id: str) -> Found:
-        """Cancel a row in the application's transaction on SQLite, which can wait for the lock only before it reads."""
+    @property
+    def _joins_cancels(self) -> bool:
+        return self._database.dialect == "sqlite" or self._database.is_in_test
+
+    def _find_or_remove_in(self, link: Link, row_id: str) -> Found:
+        """Find a row in the application's transaction, after removing it there if cancels join that transaction."""
         store = self._joined(link)
-        if eager_status(row_id) is None:
-            store.cancel(row_id)
+        if self._joins_cancels and eager_status(row_id) is None:
+            store.cancel(row_id)  # first, because SQLite waits for its lock only in a transaction that has not read
         return store.find(row_id)
+
+    def _remove_uncommitted(self, link: Link, row_id: str) -> Found:
+        store = self._joined(link)
+        store.cancel_uncommitted(row_id)
+        return store.find(row_id)
+
+    def _remove(self, row_id: str) -> Found:
+        """Remove a committed row outside the application's transaction, or wait until a relay has sent it."""
+        began_s = monotonic()
+
+        def remove_with(access: Access) -> Found:
+            store = Store(self._store.place, access)
+            while (found := store.find(row_id)).ref is None and found.status not in _CANCEL_OUTCOMES:
+                if found.status != "claimed":
+                    store.cancel(row_id)  # a relay may be faster, which the next look shows
+                elif monotonic() < began_s + self._client._parts.session.timeout_s:
+                    time.sleep(_POLL_S)
+                else:
+                    break
+            return found
+
+        is_in_transaction = self._database.callers_link() is not None
+        return call_apart(self._database, remove_with) if is_in_transaction else remove_with(self._database)
 
     def _state_of(self, found: Found) -> JobStatus:
         if found.ref is not None:
@@ -335,7 +367,22 @@ class Outbox:
 
     def _relay_as_main(self, stop: Stop, *, drain: bool) -> None:
         """Run the relay in the process that `kraft work` has started for it."""
-        call_as_main(self._database, lambda: self.relay(stop=stop, drain=drain))
+
+        def watched_relay() -> None:
+            self._database.prepare_loop()  # first, because Django's settings may name the cluster
+            session = self._client._parts.lasting_session()
+            with vitals.probing(self._figures, lambda: run(session.ask(CALLS.list_clusters()))):
+                self.relay(stop=stop, drain=drain)
+
+        call_as_main(self._database, watched_relay)
+
+    def _figures(self) -> dict[str, float]:
+        status = self.status()
+        return {
+            "outbox_oldest_age_seconds": status.oldest_age_s,
+            "outbox_waiting_rows": status.waiting_count,
+            "outbox_failed_rows": status.failed_count,
+        }
 
     @property
     def _client(self) -> Client:
@@ -403,9 +450,13 @@ def tables_sql(dialect: Literal["postgresql", "sqlite"]) -> str:
 def add_tables(metadata: sqlalchemy.MetaData) -> None:
     """Define the outbox's tables in SQLAlchemy's metadata, so that `create_all` creates them with their trigger.
 
-    Alembic's autogenerate misses the trigger, so end its migration with `op.execute` for `tables_sql`.
+    Alembic's autogenerate misses the trigger, so end its migration with the statements of `tables_sql`.
     """
     tables.add_to_metadata(TABLES, metadata)
+
+
+def _is_uncommitted(in_transaction: Found, afterwards_outside: Found) -> bool:
+    return in_transaction.status != "missing" and afterwards_outside.status == "missing"
 
 
 def _waiting_rows(store: Store, limit: int) -> list[WaitingRow]:

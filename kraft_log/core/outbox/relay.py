@@ -21,13 +21,15 @@ from typing import TYPE_CHECKING, Final, Literal
 import msgspec
 
 from kraft_log._clock import monotonic
+from kraft_log.core import vitals
 from kraft_log.core.databases.database import BlockingUseError
 from kraft_log.core.databases.own_connection import OwnConnection
 from kraft_log.core.outbox.bell import Bell
 from kraft_log.core.outbox.inspection import KEEPALIVE_MS, LOCKING_PROBLEM, missing_names, unread_tables
 from kraft_log.core.outbox.paused_topics import PausedTopics
-from kraft_log.core.outbox.store import SETTINGS, Batch, Choice, Failure, Overview, Store
-from kraft_log.core.outbox.tables import FIRST_SEQUENCE, TRIGGER
+from kraft_log.core.outbox.schema_versions import SchemaVersions
+from kraft_log.core.outbox.store import SETTINGS, Batch, Choice, Failure, Overview, SchemaReview, Store
+from kraft_log.core.outbox.tables import FIRST_SEQUENCE, REFUSALS_TABLE, TRIGGER
 from kraft_log.core.protocol.error_codes import MIRROR_STATE, STALE_SEQUENCE, TOPIC_NOT_FOUND
 from kraft_log.core.queues.adoption import START, FirstJobs, is_denial
 from kraft_log.core.queues.finished_jobs import settings_for
@@ -103,6 +105,7 @@ class Relay:
         self._store = Store(place, database if database.dialect == "sqlite" or self._is_in_test else self._connection)
         self._bell = Bell(self._connection, self._look_s)
         self._has_trigger = False
+        self._schemas = SchemaVersions(self._store, session, REQUEST_S)
         self._first_jobs = FirstJobs()
         self._writer: str | None = None
         """A writer that the cluster knows under this relay's login."""
@@ -142,9 +145,12 @@ class Relay:
                 self._connection.reset_time_limit()
                 if pause_s > FIRST_PAUSE_S:
                     log.info("the outbox's relay continues")
+                    vitals.note_problem("relay", None)
                     pause_s = FIRST_PAUSE_S
                 self._remind_of_failed_rows()
                 self._inspect()
+                if self._schemas.retry_refused():
+                    continue
                 if self._drains and progress == "idle":
                     break
                 if progress != "busy":
@@ -156,6 +162,8 @@ class Relay:
                 if monotonic() >= logged_s + REMINDER_S:
                     logged_s = monotonic()
                     log.error("the outbox's relay can't continue, and retries: %s", _text_of(error))  # noqa: TRY400 - an outage needs no traceback
+                if pause_s == PAUSE_S_MAX:
+                    vitals.note_problem("relay", f"it can't continue: {type(error).__name__}")
                 self._trusted_until_s = -math.inf
                 self._bell.reset()
                 _sleep(self._stop, pause_s)
@@ -320,7 +328,7 @@ class Relay:
 
     def _send(self, claimed: Batch) -> None:
         self._claim = claimed.claim
-        if (batch := self._with_schema_versions(claimed)) is None:
+        if (batch := self._schemas.pin_latest(claimed)) is None:
             return
         entries = [row.entry(batch.schema_versions or {}) for row in batch.rows]
         topics = list(dict.fromkeys(row.topic for row in batch.rows))
@@ -369,22 +377,6 @@ class Relay:
         # A batch can't be made smaller once it is claimed, so on a slow link it must get the time that it needs (P6).
         return run(session.ask(call, timeout_s=timeout_s, _limits_whole_call=False))
 
-    def _with_schema_versions(self, batch: Batch) -> Batch | None:
-        """Fix which version is each subject's latest. Encoded with a newer one, a repeat would be another batch."""
-        schemas = (row.details.schema for row in batch.rows)
-        subjects = {schema.subject for schema in schemas if schema is not None and schema.version is None}
-        if not subjects or batch.schema_versions is not None:
-            return batch
-        versions = {}
-        for subject in subjects:
-            try:
-                latest = run(self._session.ask(CALLS.get_subject_version(subject, "latest"), timeout_s=REQUEST_S))
-            except Refused as error:  # the node then refuses the subject's rows, and says why
-                log.debug("the outbox finds no version of the subject %s: %s", subject, error)
-            else:
-                versions[subject] = latest["version"]
-        return self._store.pin_schemas(batch, versions)
-
     def _enlist_topics(self, batch: Batch) -> None:
         """Add the topics of written jobs to their queues, so that retention keeps the jobs until a worker comes."""
         for row in batch.rows:
@@ -430,7 +422,10 @@ class Relay:
             return
         # With a stale sequence, it was another relay that has got the real refusal.
         is_of_rows = bool(batch.rows) and refusal.code != STALE_SEQUENCE
-        self._fail(batch, "refused", self._blame(batch, refusal) if is_of_rows else {})
+        errors = self._blame(batch, refusal) if is_of_rows else {}
+        review = self._schemas.review(batch, {batch.rows[index].number for index in errors})
+        lasting = {index: error for index, error in errors.items() if batch.rows[index].number not in review.repaired}
+        self._fail(batch, "refused", lasting, review)
 
     def _blame(self, batch: Batch, refusal: Refused) -> dict[int, str]:
         """Return the errors of the rows that are at fault, by their index. If that is unclear, divide the batch."""
@@ -457,10 +452,12 @@ class Relay:
         self._choices.extendleft(2 * [Choice(rows[0].topic, (len(rows) + 1) // 2)])
         return {}
 
-    def _fail(self, batch: Batch, failure: Failure, errors: Mapping[int, str]) -> None:
+    def _fail(
+        self, batch: Batch, failure: Failure, errors: Mapping[int, str], review: SchemaReview | None = None
+    ) -> None:
         """Close the batch, in which the rows at the indexes of `errors` have failed, and report them."""
         texts = {batch.rows[index].number: escaped(error[:ERROR_LENGTH_MAX]) for index, error in errors.items()}
-        if self._store.give_up(batch, failure, texts) and errors:
+        if self._store.give_up(batch, failure, texts, review) and errors:
             first = batch.rows[min(errors)]
             others = f" and {len(errors) - 1} more" if len(errors) > 1 else ""
             text = "the outbox holds back row %s%s for topic %s: %s. %s."
@@ -479,6 +476,7 @@ class Relay:
         if missing := missing_names(self._store):
             log.warning("the outbox's tables need an upgrade, because they lack %s. %s", ", ".join(missing), _UPGRADE)
         self._has_trigger = self._store.access is self._connection and TRIGGER.name not in missing
+        self._schemas.has_refusals_table = REFUSALS_TABLE not in missing
         if is_first and (advice := database.locking_advice()):
             log.warning("%s %s", LOCKING_PROBLEM, advice)
         if unread := unread_tables(self._store):

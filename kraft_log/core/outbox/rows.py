@@ -43,6 +43,8 @@ class Schema(Struct, frozen=True, omit_defaults=True):
     subject: str
     version: int | None = None
     """None stands for the version that is the latest when the row is sent."""
+    is_fallback: bool = False
+    """Whether a relay has chosen the version, because the latest one had refused the value."""
 
 
 class JobQueue(Struct, frozen=True, omit_defaults=True):
@@ -61,6 +63,12 @@ class Details(Struct, frozen=True, omit_defaults=True):
     timestamp: int | None = None
     schema: Schema | None = None
     queue: JobQueue | None = None
+
+    def with_schema(self, schema: Schema) -> Details:
+        return msgspec.structs.replace(self, schema=schema)
+
+    def text(self) -> Secret:
+        return Secret(msgspec.json.encode(self).decode())
 
 
 decode_details: Final = msgspec.json.Decoder(Details).decode
@@ -99,7 +107,7 @@ class NewRow:
             "key": row.key,
             "key_hash": None if row.key is None else _key_hash(topic, row.key),
             "value": None if row.value is None else SecretBytes(row.value),
-            "details": Secret(msgspec.json.encode(Details(headers, partition, row.timestamp, schema, queue)).decode()),
+            "details": Details(headers, partition, row.timestamp, schema, queue).text(),
         }
 
     def insert(self, tx: object, place: Place | None = None) -> str:

@@ -1,7 +1,7 @@
 """The statements that read and change the outbox's tables. Each method is one query or one transaction.
 
-Applications only insert rows. Every other change first locks the one row of `kraft_outbox_relay`, so the changes have
-one order, and no lock is held while the cluster is asked.
+Applications insert rows. Each change of a committed row first locks the one row of `kraft_outbox_relay`, so the changes
+have one order, and no lock is held while the cluster is asked.
 
 Invariants (P8):
 - At most one batch is open. Its rows have the status `claimed`, and neither they nor their number change until the
@@ -25,7 +25,7 @@ from kraft_log.core.databases.dialects import as_parameter
 from kraft_log.core.databases.places import Place
 from kraft_log.core.databases.tables import create_missing
 from kraft_log.core.outbox.eager_jobs import eager_status
-from kraft_log.core.outbox.rows import ClaimedRow, decode_details
+from kraft_log.core.outbox.rows import ClaimedRow, Details, decode_details
 from kraft_log.core.outbox.tables import FIRST_RELAY_ROW, FIRST_SEQUENCE, NEW_WRITER, ROWS_TABLE, TABLES
 from kraft_log.records import to_bytes
 
@@ -156,6 +156,15 @@ class Choice(NamedTuple):
     rows_max: int = ROWS_MAX
 
 
+class SchemaReview(NamedTuple):
+    """What their schemas mean for the rows of a refused batch."""
+
+    repaired: dict[int, Details]
+    """The new details of the rows that fit another version than they were sent with, by their number."""
+    refusals: dict[str, tuple[str, int]]
+    """The subject and its latest version for each row that fits no version, by the row's id."""
+
+
 class Found(NamedTuple):
     """What has become of a row. The status is that of its table, `sent`, `removed`, `dropped`, `eager` or `missing`."""
 
@@ -165,12 +174,67 @@ class Found(NamedTuple):
     ref: str | None = None
 
 
-class _Change:
-    """A transaction that has locked the row of `kraft_outbox_relay`, with that row's values."""
-
+class _Transaction:
     def __init__(self, link: Link, prefix: str) -> None:
         self._link = link
         self._prefix = prefix
+
+    def execute(self, statement: str, parameters: Parameters | None = None) -> Sequence[Any]:
+        return self._link.execute(statement.replace("{schema}", self._prefix), parameters)
+
+    def keep_jobs(self, jobs: list[Mapping[str, object]]) -> None:
+        if jobs and self._link.dialect == "postgresql":  # in one round trip
+            self.execute(_KEEP_JOBS.replace("{jobs}", _JOBS_IN_JSON), {"jobs": msgspec.json.encode(jobs).decode()})
+        elif jobs:
+            self.execute(_KEEP_JOBS.replace("{jobs}", "VALUES (:id, :queue, :ref, {now})"), jobs)
+
+    def remove(self, condition: str, parameters: Mapping[str, object], *, is_drop: bool = False) -> int:
+        """Delete rows, and remember the jobs among them as cancelled or dropped, unless they may have been written."""
+        statement = f"DELETE FROM {{schema}}kraft_outbox WHERE {condition} RETURNING id, status, key_hash, details"
+        rows = self.execute(statement, parameters)
+        jobs: list[Mapping[str, object]] = [
+            {"id": row_id, "queue": "" if is_drop else queue.wanted.name, "ref": None}
+            for row_id, status, _, details in rows
+            if status != "in_doubt" and (queue := decode_details(details).queue) is not None
+        ]
+        self.keep_jobs(jobs)
+        self.unblock(key_hash for _, status, key_hash, _ in rows if status in ("refused", "in_doubt"))
+        return len(rows)
+
+    def keep_review(self, review: SchemaReview) -> None:
+        if review.repaired:
+            self.execute(
+                "UPDATE {schema}kraft_outbox SET details = :details WHERE number = :number",
+                [{"details": details.text(), "number": number} for number, details in review.repaired.items()],
+            )
+        if review.refusals:
+            self.execute(
+                "INSERT INTO {schema}kraft_outbox_refusals (id, subject, version) VALUES (:id, :subject, :version) "
+                "ON CONFLICT (id) DO UPDATE SET version = excluded.version",
+                [{"id": row_id, "subject": name, "version": last} for row_id, (name, last) in review.refusals.items()],
+            )
+
+    def retry(self, condition: str, parameters: Mapping[str, object]) -> int:
+        statement = f"UPDATE {{schema}}kraft_outbox SET status = 'waiting', error = NULL WHERE {condition}"
+        rows = self.execute(f"{statement} RETURNING key_hash", parameters)
+        self.unblock(key_hash for (key_hash,) in rows)
+        return len(rows)
+
+    def unblock(self, key_hashes: Iterable[int | None]) -> None:
+        """Let the blocked rows of these keys wait again. The next claim blocks those behind another failed row."""
+        # The numbers are written as text, because the drivers have no common way to pass a list.
+        if listed := ", ".join(f"{key_hash:d}" for key_hash in set(key_hashes) if key_hash is not None):
+            self.execute(
+                f"UPDATE {{schema}}kraft_outbox SET status = 'waiting' "
+                f"WHERE status = 'blocked' AND key_hash IN ({listed})"
+            )
+
+
+class _Change(_Transaction):
+    """A transaction that has locked the row of `kraft_outbox_relay`, with that row's values."""
+
+    def __init__(self, link: Link, prefix: str) -> None:
+        super().__init__(link, prefix)
         (row,) = self.execute(FIRST_RELAY_ROW[link.dialect] + _LOCKED)
         self.writer: str = row[0]
         self.sequence: int = row[1]
@@ -178,9 +242,6 @@ class _Change:
         self.is_writer_unused: bool = row[3] == 0
         self.schema_versions: str | None = row[4]
         self._has_ended_delays: bool = row[5]
-
-    def execute(self, statement: str, parameters: Parameters | None = None) -> Sequence[Any]:
-        return self._link.execute(statement.replace("{schema}", self._prefix), parameters)
 
     def end_delays(self) -> None:
         if self._has_ended_delays:
@@ -206,34 +267,6 @@ class _Change:
 
     def close_batch(self) -> None:
         self.execute("UPDATE {schema}kraft_outbox_relay SET claim = NULL")
-
-    def keep_jobs(self, jobs: list[Mapping[str, object]]) -> None:
-        if jobs and self._link.dialect == "postgresql":  # in one round trip
-            self.execute(_KEEP_JOBS.replace("{jobs}", _JOBS_IN_JSON), {"jobs": msgspec.json.encode(jobs).decode()})
-        elif jobs:
-            self.execute(_KEEP_JOBS.replace("{jobs}", "VALUES (:id, :queue, :ref, {now})"), jobs)
-
-    def remove(self, condition: str, parameters: Mapping[str, object], *, is_drop: bool = False) -> int:
-        """Delete rows, and remember the jobs among them as cancelled or dropped, unless they may have been written."""
-        statement = f"DELETE FROM {{schema}}kraft_outbox WHERE {condition} RETURNING id, status, key_hash, details"
-        rows = self.execute(statement, parameters)
-        jobs: list[Mapping[str, object]] = [
-            {"id": row_id, "queue": "" if is_drop else queue.wanted.name, "ref": None}
-            for row_id, status, _, details in rows
-            if status != "in_doubt" and (queue := decode_details(details).queue) is not None
-        ]
-        self.keep_jobs(jobs)
-        self.unblock(key_hash for _, status, key_hash, _ in rows if status in ("refused", "in_doubt"))
-        return len(rows)
-
-    def unblock(self, key_hashes: Iterable[int | None]) -> None:
-        """Let the blocked rows of these keys wait again. The next claim blocks those behind another failed row."""
-        # The numbers are written as text, because the drivers have no common way to pass a list.
-        if listed := ", ".join(f"{key_hash:d}" for key_hash in set(key_hashes) if key_hash is not None):
-            self.execute(
-                f"UPDATE {{schema}}kraft_outbox SET status = 'waiting' "
-                f"WHERE status = 'blocked' AND key_hash IN ({listed})"
-            )
 
 
 class Store:
@@ -348,7 +381,9 @@ class Store:
 
         return self._change(work)
 
-    def give_up(self, batch: Batch, failure: Failure, errors: Mapping[int, str]) -> bool:
+    def give_up(
+        self, batch: Batch, failure: Failure, errors: Mapping[int, str], review: SchemaReview | None = None
+    ) -> bool:
         """Close the batch. The rows with a number in `errors` fail, and the others wait again.
 
         Return False if another relay has stored the batch's outcome first.
@@ -357,6 +392,8 @@ class Store:
         def work(change: _Change) -> bool:
             if change.claim != batch.claim:
                 return False
+            if review is not None:
+                change.keep_review(review)
             if errors:
                 change.execute(
                     "UPDATE {schema}kraft_outbox SET status = :status, error = :error WHERE number = :number",
@@ -394,6 +431,26 @@ class Store:
 
         return self._change(work)
 
+    def refusing_subjects(self) -> list[str]:
+        return [subject for (subject,) in self._read("SELECT DISTINCT subject FROM {schema}kraft_outbox_refusals")]
+
+    def retry_refusals(self, latest_versions: Mapping[str, int]) -> int:
+        """Let the rows wait again that their subject has refused with another latest version, and count them."""
+        outdated = "SELECT id FROM {schema}kraft_outbox_refusals WHERE subject = :subject AND version <> :version"
+
+        def work(change: _Change) -> int:
+            count = sum(
+                change.retry(f"status = 'refused' AND id IN ({outdated})", {"subject": subject, "version": version})
+                for subject, version in latest_versions.items()
+            )
+            change.execute(
+                "DELETE FROM {schema}kraft_outbox_refusals AS refusal WHERE NOT EXISTS ("
+                "SELECT 1 FROM {schema}kraft_outbox AS kept WHERE kept.id = refusal.id AND kept.status = 'refused')"
+            )
+            return count
+
+        return self._change(work)
+
     def forget_old_jobs(self) -> None:
         statement = f"""
             DELETE FROM {{schema}}kraft_outbox_jobs WHERE id IN (
@@ -414,19 +471,14 @@ class Store:
         condition = "id = :id AND status NOT IN ('claimed', 'in_doubt')"
         self._change(lambda change: change.remove(condition, {"id": row_id}))
 
+    def cancel_uncommitted(self, row_id: str) -> None:
+        """Remove a row that only this store's joined transaction sees. No relay can have it, so this takes no lock."""
+        prefix = self.prefix
+        self.access.transact(lambda link: _Transaction(link, prefix).remove("id = :id", {"id": row_id}))
+
     def retry(self, chosen: Failure | Sequence[str]) -> int:
         """Let the failed rows with this status or these ids wait again, and count them."""
-
-        def retry_rows(change: _Change, condition: str, parameters: Mapping[str, object]) -> int:
-            rows = change.execute(
-                f"UPDATE {{schema}}kraft_outbox SET status = 'waiting', error = NULL "
-                f"WHERE {condition} RETURNING key_hash",
-                parameters,
-            )
-            change.unblock(key_hash for (key_hash,) in rows)
-            return len(rows)
-
-        return self._change(lambda change: sum(retry_rows(change, *some) for some in _conditions(chosen)))
+        return self._change(lambda change: sum(change.retry(*some) for some in _conditions(chosen)))
 
     def drop(self, chosen: Failure | Sequence[str]) -> int:
         """Remove the failed rows with this status or these ids, and count them."""

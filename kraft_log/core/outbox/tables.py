@@ -12,6 +12,7 @@ from kraft_log.core.databases.dialects import Dialect
 from kraft_log.core.databases.tables import Column, Index, Table, Trigger
 
 ROWS_TABLE: Final = "kraft_outbox"
+REFUSALS_TABLE: Final = "kraft_outbox_refusals"
 CHANNEL: Final = "kraft_outbox"
 BELL_LOCK: Final = 0x4B524146
 """With the table's id, it names the advisory lock of a sleeping relay."""
@@ -115,7 +116,7 @@ TABLES: Final = (
         first_row=FIRST_RELAY_ROW,
     ),
     Table(
-        "kraft_outbox_refusals",  # the rows of the first table that a schema has refused
+        REFUSALS_TABLE,  # the rows of the first table that a schema has refused
         (
             Column("id", "text"),
             Column("subject", "text"),

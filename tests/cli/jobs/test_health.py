@@ -19,6 +19,7 @@ from tests.cli.jobs.workers import KRAFT
 from tests.waiting import wait_until
 
 RELAY = Part("relay", "app:outbox")
+PORT = re.compile(r"/metrics at port (\d+)\n")
 APPLICATION = """
 import sqlalchemy
 from kraft_log.outbox import Outbox
@@ -78,7 +79,8 @@ def watched_command(folder, *words):
         subprocess.Popen([KRAFT, "work", "--http", "0", *words], cwd=folder, stderr=errors) as command,
     ):
         try:
-            yield wait_until(lambda: re.search(r"/metrics at port (\d+)", log.read_text()))[1]
+            wait_until(lambda: PORT.search(log.read_text()))
+            yield PORT.search(log.read_text())[1]
         finally:
             command.terminate()
 
