@@ -2,7 +2,8 @@
 
 - With -y, a command acts at once.
 - An operator at a terminal is asked whenever there is a consequence.
-- A script needs -y for a consequence that the node marks, and otherwise gets a warning. A shim always gets the warning.
+- A script needs -y for a consequence that the node marks, and otherwise gets a warning (Q12).
+- A shim always gets the warning.
 """
 
 import json

@@ -1,4 +1,7 @@
-"""The consequences of deleting or moving a group. Retention waits for a queue's jobs only while it has them (S37)."""
+"""The consequences of deleting or moving a group (Q12).
+
+Retention waits for a queue's jobs only until the queue is deleted or skips them (S37).
+"""
 
 import asyncio
 from collections import defaultdict

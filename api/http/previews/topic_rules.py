@@ -1,4 +1,4 @@
-"""Judges the settings of topics, of new topics, and of brokers, whose defaults and cleaner act on topics."""
+"""Judges the settings of topics, of new topics, and of brokers, whose defaults and cleaner act on topics (Q12)."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence

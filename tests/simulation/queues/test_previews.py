@@ -1,4 +1,4 @@
-"""A preview is refused beyond its limits, commands split theirs, and each change asks only what it must."""
+"""A preview is refused beyond its limits, commands split theirs, and each change asks only what it must (Q12)."""
 
 import pytest
 
