@@ -27,6 +27,8 @@ async def test_a_settings_dialog_asks_with_the_nodes_sentences_and_sends_nothing
         ask(node, *request)
     dialog = tab.get_by_role("dialog")
     for setting in SETTINGS:
+        if setting.name == "min.insync.replicas" and setting.value != "1":
+            continue  # with one replica, a higher minimum changes nothing
         if setting.kind == "topic":
             await tab.goto(f"{address(node)}/topics?topic={setting.owner}&show=settings")
         elif setting.owner == QUEUE:
@@ -40,7 +42,7 @@ async def test_a_settings_dialog_asks_with_the_nodes_sentences_and_sends_nothing
         value = dialog.get_by_label("Value")
         if setting.value is None:
             await dialog.get_by_label("Use the default").check()
-        elif setting.value in ("true", "false"):
+        elif await value.evaluate("control => control.tagName") == "SELECT":
             await value.select_option(setting.value)
         else:
             await value.fill(setting.value)

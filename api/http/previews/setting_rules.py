@@ -6,18 +6,17 @@ from msgspec.structs import replace
 
 from api.http.previews.effects import Values, default_values, effects_of, topic_values, worded
 from api.http.previews.usage import Usage, may_describe_group, may_describe_topic, read_usage
-from api.http.routing.consequences import BrokerSettings, Consequence, GroupSettings, caused_by, confirmed, loss_now
+from api.http.routing.consequences import BrokerSettings, Consequence, GroupSettings, caused_by
 from broker.configuration.broker_configs import describe_setting
 from broker.groups.share.settings import safe_presets, values_in_force
 from broker.node import Node
 from broker.steps import Pace
-from metadata import features
 from metadata.broker_settings import CLUSTER_WIDE, DYNAMIC_SETTINGS, REPLICA_MOVES, WANTED_VOTERS
 from metadata.consequences import LOSES_LETTERS, VOTERS_COUNT, Effect, SettingChange, ignores_queues
 from metadata.group_configs import DEAD_LETTER_TOPIC, GROUP_CONFIGS
 from metadata.integers import MAX_INT64
 from metadata.keeping import keeping_settings
-from metadata.retention_changes import counted, keep_letters_advice
+from metadata.retention_changes import keep_letters_advice
 
 
 async def judge_group_settings(node: Node, proposals: Sequence[GroupSettings]) -> AsyncIterator[Consequence]:
@@ -55,16 +54,6 @@ def _of_group(node: Node, usage: Usage, proposal: GroupSettings) -> Iterator[Con
         consequence = worded(effect, change, subject, keep_letters=keep_letters_advice(new[DEAD_LETTER_TOPIC]))
         consequence.needs_confirmation = effect.is_risk and (may_have_jobs or not may_describe_group(group_id))
         yield consequence
-    is_guarded = node.image.cluster_metadata_version >= features.GUARDED_LETTER_TOPICS  # refused while letters wait
-    if old[DEAD_LETTER_TOPIC] not in ("", new[DEAD_LETTER_TOPIC]) and not is_guarded:
-        fate = f"of {subject} in {old[DEAD_LETTER_TOPIC]} can no longer be listed or retried"
-        fate += ", and retention may delete them"
-        dead_count = queue.dead_count if queue else 0
-        if dead_count and may_describe_group(group_id):
-            letters = counted(dead_count, "waiting dead letter")
-            yield confirmed(loss_now(f"The {letters} {fate}.", dead_letters=dead_count))
-        elif dead_count or not usage.knows(group_id):
-            yield confirmed(loss_now(f"The unknown number of waiting dead letters {fate}.", dead_letters=None))
 
 
 def _loses_letters(node: Node, name: str) -> bool:

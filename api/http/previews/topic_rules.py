@@ -86,9 +86,8 @@ async def judge_topic_settings(node: Node, proposals: Sequence[TopicSettings]) -
         topic, old, new, effects = change
         subject = f"topic {topic.name}"
         of_today = [next(expiries)] if keeps_less(old, new) else []
-        found = [*_expiring(old, new, topic.name, of_today)]
-        found += (_worded(effect, setting, topic.name) for effect, setting in effects if not effect.is_risk)
-        found += _losses(usage, [change], of_today, subject)
+        plain = [_worded(effect, setting, topic.name) for effect, setting in effects if not effect.is_risk]
+        found = [*_expiring(old, new, topic.name, of_today), *_with_losses(plain, usage, [change], of_today, subject)]
         for consequence in caused_by([proposal], found):
             yield consequence
         await pace.pause_if_due()
@@ -117,7 +116,7 @@ async def _of_cleaner(node: Node, risks: Sequence[tuple[Effect, SettingChange]])
     if partitions_count(change.topic for change in changes) > PARTITIONS_MAX:
         return [_uncounted(changes)]
     usage, _ = await _count(node, changes)
-    return _losses(usage, changes, [], "a compacted topic")
+    return _with_losses([], usage, changes, [], "a compacted topic")
 
 
 async def _of_defaults(node: Node, after: Values) -> list[Consequence]:
@@ -149,7 +148,7 @@ async def _of_defaults(node: Node, after: Values) -> list[Consequence]:
         return [_uncounted(changes, changes_text(old, new, None), uncounted_partitions=counted_count), *found]
     usage, expiries = await _count(node, changes)
     of_today = list(expiries)
-    return [*_expiring(old, new, None, of_today), *found, *_losses(usage, changes, of_today, INHERITING)]
+    return [*_expiring(old, new, None, of_today), *_with_losses(found, usage, changes, of_today, INHERITING)]
 
 
 def _has_risk(change: TopicChange) -> bool:
@@ -192,17 +191,18 @@ def _expiring(old: Values, new: Values, topic_name: str | None, expiries: Sequen
         yield today
 
 
-def _losses(
-    usage: Usage, changes: Sequence[TopicChange], expiries: Sequence[Expiry], subject: str
+def _with_losses(
+    plain: list[Consequence], usage: Usage, changes: Sequence[TopicChange], expiries: Sequence[Expiry], subject: str
 ) -> list[Consequence]:
-    """Return the risks of these changes, and the work that they delete today, or else the work that they endanger."""
+    """Add to the `plain` effects the risks of these changes, and the work that they delete today or else endanger."""
     risks: dict[tuple[Effect, str], tuple[SettingChange, list[Topic]]] = {}
     for change in changes:
         for effect, setting in change.effects:
             if effect.is_risk:
                 risks.setdefault((effect, setting.name), (setting, []))[1].append(change.topic)
     lost_today = lost_work(usage, [expiry.shortening for expiry in expiries])
-    found = lost_today + [
+    found = lost_today + plain
+    found += [
         worded(effect, setting, subject, work=work)
         for (effect, _), (setting, topics) in risks.items()
         if (work := _work_text(usage, topics))

@@ -20,7 +20,6 @@ from broker.record_counts import CountedLog, RecordCounts
 from broker.retry_budget import RetryBudget
 from broker.shares.usage.readers import ListReaders, Readers, ReadingGroup, ReadingQueue
 from broker.steps import Pace, collect, gather
-from metadata import features
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
 from wire.errors import RefusedError
@@ -128,7 +127,7 @@ class Usage:
             await pace.pause_if_due()
 
     async def _ask_all(self, call: ListReaders, responses: dict[int, Readers]) -> bool:
-        """Ask each coordinator once. Return whether all have responded that can."""
+        """Ask each coordinator once. Return whether all have responded."""
         node = self._node
         image = node.image
         if (topic := image.topic(OFFSETS_TOPIC)) is None:
@@ -140,14 +139,11 @@ class Usage:
                 responses[broker_id] = await node.calls.call(broker_id, call)
 
         indexes = range(len(topic.partitions))
-        leaders = {index: leader for index in indexes if (leader := image.leader_of(topic, index)) is not None}
-        older = {index for index, leader in leaders.items() if leader.metadata_version_max < features.LISTED_READERS}
-        if older:
-            self.gap_reason = "a node runs the previous release"
-        await gather(map(ask, sorted({leader.broker_id for index, leader in leaders.items() if index not in older})))
+        leader_ids = {leader.broker_id for index in indexes if (leader := image.leader_of(topic, index)) is not None}
+        await gather(map(ask, sorted(leader_ids)))
         answered = {index for response in responses.values() for index in response.coordinated}
         self.is_complete = answered.issuperset(indexes)
-        return (answered | older).issuperset(indexes)
+        return self.is_complete
 
 
 async def read_usage(
