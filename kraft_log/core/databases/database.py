@@ -55,6 +55,11 @@ class Link(ABC):
 
     @property
     @abstractmethod
+    def shared_memory_name(self) -> str | None:
+        """The name of a database of SQLite that is in memory, if several connections can share it."""
+
+    @property
+    @abstractmethod
     def driver(self) -> Any:
         """The driver's own connection."""
 

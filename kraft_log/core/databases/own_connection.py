@@ -95,15 +95,19 @@ def call_apart(database: Database, function: Callable[[OwnConnection], T], time_
     context = contextvars.Context()
     with contextlib.ExitStack() as stack:
         if database.is_async:
-            context.run(callers_loop.set, callers_loop.get(None) or _temporary_loop(stack))
+            context.run(callers_loop.set, _free_loop(stack))
         connection = OwnConnection(database, time_limit_s)
         stack.callback(context.run, connection.close)
         return context.run(function, connection)
 
 
-def _temporary_loop(stack: contextlib.ExitStack) -> Any:
+def _free_loop(stack: contextlib.ExitStack) -> Any:
+    """Return an event loop that runs while this thread waits: the caller's, or one that ends with the stack."""
     import asyncio  # noqa: PLC0415 - slow to import
 
+    loop = callers_loop.get(None)
+    if loop is not None and loop is not asyncio._get_running_loop():  # noqa: SLF001 - asyncio exports it
+        return loop
     loop = asyncio.new_event_loop()
 
     def run() -> None:

@@ -61,9 +61,7 @@ class Place:
         database = self.database
         if source == database.source:
             return self.prefix(link.execute)
-        if link.dialect != database.dialect or identity_of(link.dialect, link.execute) != call_apart(
-            database, lambda own: identity_of(database.dialect, own.read)
-        ):
+        if not self._is_reached_by(link):
             raise ValueError(
                 f"this transaction is in another database than the table {self._table} that is meant. Pass a "
                 "connection to that database, such as session.connection(bind_arguments={'bind': engine})."
@@ -77,6 +75,14 @@ class Place:
     def forget(self) -> None:
         """Look for the table again at its next use."""
         self._prefixes = {}
+
+    def _is_reached_by(self, link: Link) -> bool:
+        if link.dialect != self.database.dialect:
+            return False
+        if (name := link.shared_memory_name) is not None:
+            return name == call_apart(self.database, lambda own: own.call(lambda other: other.shared_memory_name))
+        identity = identity_of(link.dialect, link.execute)
+        return identity == call_apart(self.database, lambda own: identity_of(link.dialect, own.read))
 
     def _find_schema(self, execute: Execute) -> str | None:
         parameters = {"table": self._table}

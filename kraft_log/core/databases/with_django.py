@@ -45,6 +45,11 @@ class DjangoLink(Link):
         return self.connection.alias, str(self.connection.settings_dict["NAME"])  # a test run changes the name
 
     @property
+    def shared_memory_name(self) -> str | None:
+        name = str(self.connection.settings_dict["NAME"])
+        return name if "cache=shared" in name and "memory" in name else None
+
+    @property
     def driver(self) -> Any:
         self.connection.ensure_connection()
         return self.connection.connection

@@ -44,6 +44,12 @@ class SqlalchemyLink(Link):
         return dialect
 
     @property
+    def shared_memory_name(self) -> str | None:
+        url = self.connection.engine.url
+        name: str | None = url.database
+        return name if url.query.get("cache") == "shared" and "memory" in str(url) else None
+
+    @property
     def driver(self) -> Any:
         return self.connection.connection.driver_connection
 

@@ -13,7 +13,7 @@ def postgres_server():
     pytest.importorskip("psycopg")
     if (programs := find_programs()) is None:
         pytest.skip("needs the program initdb of PostgreSQL")
-    with postgres(programs, "fsync=off", "synchronous_commit=off") as server:
+    with postgres(programs, "fsync=off", "synchronous_commit=off", "max_prepared_transactions=2") as server:
         yield server
 
 

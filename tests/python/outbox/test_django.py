@@ -37,9 +37,51 @@ asyncio.run(outbox.asend(connection, topic, "async"))
 print(asyncio.run(outbox.arelay(drain=True)), outbox.drop([row.id for row in outbox.failed_rows()]))
 outbox.send(connection, topic, "by the command")
 """
+OF_TWO_DATABASES = """
+import io, sys
+import django
+django.setup()
+from django.core.management import call_command
+from django.db import connection, connections
+from django.test import TestCase
+from kraft_log.django_outbox import outbox
+from kraft_log.tasks import Queue
+
+for alias in connections:
+    call_command("migrate", database=alias, verbosity=0)
+call_command("check", stderr=(said := io.StringIO()))
+assert 'IMMEDIATE"} to DATABASES["orders"]' in said.getvalue()
+topic = sys.argv[1]
+TestCase().assertRaisesRegex(ValueError, "another database", outbox.send, connections["orders"], topic, "refused")
+outbox.send(connections["same"], topic, "first", key="k")
+outbox.send(connection, topic, b"second", key="k")
+Queue(topic).task(name="note")(lambda: None).using(outbox=connections["orders"]).enqueue()
+assert list(outbox.status().unread_counts.values()) == [1] and "orders:" in str(outbox.status())
+
+call_command("dumpdata", output="dump.json", verbosity=0)
+call_command("flush", interactive=False, verbosity=0)
+assert outbox.waiting_rows() == []
+call_command("loaddata", "dump.json", verbosity=0)
+outbox.send(connection, topic, "third", key="k")
+assert outbox.relay(drain=True) == 3
+
+call_command("flush", interactive=False, verbosity=0)
+outbox.retry("refused")  # it draws a name, as the migration of a test's database does
+
+class Tests(TestCase):
+    def test_one(self):
+        outbox.send(connection, topic, "in a test", key="k")
+        assert outbox.relay(drain=True) == 1
+
+    test_two = test_one
+
+import unittest
+unittest.main(argv=["tests", "Tests"])
+"""
 
 
-def test_rows_commit_with_atomic_blocks(engine, kraft_cluster, kraft_client, topic, tmp_path):
+@pytest.fixture
+def run(engine, kraft_cluster, tmp_path):
     url = engine.url
     database = {"NAME": url.database, "ENGINE": "django.db.backends.sqlite3"}
     if engine.name == "postgresql":
@@ -49,8 +91,9 @@ def test_rows_commit_with_atomic_blocks(engine, kraft_cluster, kraft_client, top
             "PORT": url.port,
             "USER": url.username,
         }
-    settings = f"INSTALLED_APPS = ['kraft_log.django_outbox']\nDATABASES = {{'default': {database!r}}}"
-    (tmp_path / "settings.py").write_text(settings)
+    other = {"NAME": "orders.db", "ENGINE": "django.db.backends.sqlite3"}
+    databases = {"default": database, "same": database, "orders": other}
+    (tmp_path / "settings.py").write_text(f"INSTALLED_APPS = ['kraft_log.django_outbox']\nDATABASES = {databases!r}")
     variables = {"DJANGO_SETTINGS_MODULE": "settings", "KRAFT_BOOTSTRAP_SERVER": kraft_cluster.http_servers}
 
     def run(*command):
@@ -58,6 +101,15 @@ def test_rows_commit_with_atomic_blocks(engine, kraft_cluster, kraft_client, top
         assert ended.returncode == 0, ended.stderr.decode()
         return ended.stdout
 
+    return run
+
+
+def test_further_databases_dumps_and_tests_lose_no_row(run, kraft_client, topic):
+    run(sys.executable, "-c", OF_TWO_DATABASES, topic)
+    assert values(kraft_client.read(topic)) == ["first", "second", "third", "in a test", "in a test"]
+
+
+def test_rows_commit_with_atomic_blocks(engine, run, kraft_client, topic):
     assert run(sys.executable, "-c", PROGRAM, topic) == b"3 1\n"
     run(KRAFT, "work", "--outbox", "kraft_log.django_outbox:outbox", "--drain")
     assert values(kraft_client.read(topic)) == ["100%: :kept", "async", "by the command"]

@@ -158,6 +158,21 @@ def test_a_restored_database_neither_repeats_nor_drops_rows(engine, outbox, kraf
     assert values(kraft_client.read(topic)) == ["old", "new"]
 
 
+@pytest.mark.parametrize("name", ["drawn with the tables", "drawn again"])
+def test_a_backup_from_before_the_first_batch_repeats_no_row(engine, outbox, kraft_client, topic, name, caplog):
+    if name == "drawn again":
+        with engine.begin() as tx:
+            tx.exec_driver_sql("DELETE FROM kraft_outbox_relay")
+        outbox.retry("refused")
+    (row_id,) = send(engine, outbox, topic, "once")
+    restore = back_up(engine)
+    outbox.relay(drain=True)
+    assert caplog.text == ""
+    restore()
+    outbox.relay(drain=True)
+    assert (values(kraft_client.read(topic)), failures(outbox)) == (["once"], [(row_id, "in_doubt")])
+
+
 def test_a_running_relay_notices_a_restore_even_if_the_new_row_equals_a_lost_one(engine, outbox, kraft_client, topic):
     with relaying(outbox):
         send(engine, outbox, topic, "first")

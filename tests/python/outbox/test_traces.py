@@ -31,7 +31,7 @@ queue = Queue(topic, client=Client(servers))
 task = queue.task(name="note")(lambda: None)
 
 in_sentry = []
-sentry_sdk.init("http://key@127.0.0.1:1/1", transport=Transport, traces_sample_rate=1, disabled_integrations=[
+sentry_sdk.init("http://key@127.0.0.1:1/1", transport=Transport, traces_sampler=lambda _: 1, disabled_integrations=[
     sentry_sdk.integrations.stdlib.StdlibIntegration
 ])
 trace.set_tracer_provider(provider := TracerProvider())
