@@ -1,4 +1,4 @@
-"""The outbox's tables.
+"""The outbox's tables, with the trigger that keeps a key's order (P8).
 
 Applications have these tables in their databases, so a change needs a further migration in `django_outbox`. Writers and
 relays of the previous release use them during a deployment, so an upgrade changes no column.

@@ -1,4 +1,4 @@
-"""The outbox behaves in the same way with each library, driver and kind of transaction."""
+"""The outbox behaves in the same way with each library, driver and kind of transaction, and shows no row (N3)."""
 
 import pytest
 

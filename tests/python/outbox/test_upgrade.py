@@ -1,4 +1,4 @@
-"""The tables, writers and relays of the last release work beside those of this one, before and after the upgrade."""
+"""The last release's tables, writers and relays work beside the present ones, before and after the upgrade (P8)."""
 
 import os
 import subprocess
