@@ -13,11 +13,12 @@ import msgspec
 from msgspec import Struct, field
 
 from kraft_log.core.hidden_locals import hide_locals
+from kraft_log.core.json_unions import decoder_of
 
 T = TypeVar("T")
 _decode_json: Final = msgspec.json.Decoder().decode
 _SCHEMA_MARK: Final = b"\0"
-_SCHEMA_PREFIX_BYTES: Final = 5
+SCHEMA_PREFIX_BYTES: Final = 5
 """A value that was encoded with a schema begins with the mark, and the schema's id in four bytes."""
 
 
@@ -131,6 +132,8 @@ class Record(Struct, gc=False):
     def json(self) -> Any: ...
     @overload
     def json(self, model: type[T]) -> T: ...
+    @overload
+    def json(self, model: object) -> Any: ...
     def json(self, model: Any = Any) -> Any:
         """Parse the value as JSON, and return the result. A null value gives None. Raises ValueError if it is invalid.
 
@@ -138,14 +141,13 @@ class Record(Struct, gc=False):
             print(record.json())  # {'item': 'tea', 'cents': 250}
 
         With a `model` (a dataclass, a TypedDict, or a class of msgspec or Pydantic), the value is checked against that
-        class and converted to it.
+        class and converted to it. In a union of classes, a tag such as `type: Literal["paid"]` chooses the class.
+        Without a tag, exactly one class must accept the value and know all its fields.
         """
         content = b"null" if self.value is None else self.value
         try:  # `hides_locals` would double the time of a call
             try:
-                if model is not Any and hasattr(model, "model_validate_json"):
-                    return model.model_validate_json(content)
-                return _decode_json(content) if model is Any else msgspec.json.decode(content, type=model)
+                return _decode_json(content) if model is Any else decoder_of(model)(content)
             except msgspec.DecodeError as error:
                 reason: str | None = _schema_advice(content) or str(error)
             except ValueError:  # Pydantic's error, which applications catch by its class
@@ -160,11 +162,16 @@ class Record(Struct, gc=False):
         return ValueError(f"the value at offset {self.offset} of {self.topic}-{self.partition}{problem}")
 
 
+def schema_id_of(content: bytes) -> int | None:
+    """Return the schema's id if the value has the prefix of a schema, and otherwise None."""
+    if len(content) < SCHEMA_PREFIX_BYTES or not content.startswith(_SCHEMA_MARK):
+        return None
+    return int.from_bytes(content[1:SCHEMA_PREFIX_BYTES]) or None
+
+
 def _schema_advice(content: bytes) -> str | None:
     """Return how to read a value that has the prefix of a schema, or None for another value."""
-    if len(content) < _SCHEMA_PREFIX_BYTES or not content.startswith(_SCHEMA_MARK):
-        return None
-    if not (schema_id := int.from_bytes(content[1:_SCHEMA_PREFIX_BYTES])):
+    if (schema_id := schema_id_of(content)) is None:
         return None
     return (
         f"it is not JSON, but begins like a value that was encoded with the schema of id {schema_id}. To get such "
