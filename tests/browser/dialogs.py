@@ -10,6 +10,7 @@ from tests.browser.queues import acknowledge, acquire, make_queue, reject
 
 WITHOUT_CHANGE = {
     "access_changes.js": 2,  # the login, and why there is none
+    "job_details.js": 1,  # a scheduled job's details
     "record_display.js": 1,  # the choice of columns
     "record_export.js": 1,
     "schedule_changes.js": 1,  # the choice of a topic
@@ -17,8 +18,8 @@ WITHOUT_CHANGE = {
     "subject_view.js": 1,  # a record's schema
 }
 """How many dialogs of each file send no change."""
-ELSEWHERE = {"transactions.js": 1, "queue_jobs.js": 1}
-"""Dialogs that need nodes in the test's own process, or a search. Their tests call the same checks."""
+ELSEWHERE = {"transactions.js": 1}
+"""Dialogs that need nodes in the test's own process. Their tests call the same checks."""
 
 
 @dataclass(frozen=True)
@@ -192,7 +193,7 @@ DIALOGS = {
     ),
     "pause": Dialog("queue_page.js", delayed_job, "queues?queue=NAME", ("Pause",), "Pause", "NAME is paused"),
     "run-job": Dialog(
-        "queue_jobs.js", delayed_job, "queues?queue=NAME", (("Jobs", "Details"),), "Run now", "no longer delayed",
+        "job_details.js", delayed_job, "queues?queue=NAME", (("Jobs", "Details"),), "Run now", "no longer delayed",
         meddle=run_job, then="it is running",
     ),
     "run-jobs": Dialog(
@@ -200,7 +201,7 @@ DIALOGS = {
         meddle=run_job, then="Nothing was changed",
     ),
     "cancel-job": Dialog(
-        "queue_jobs.js", delayed_job, "queues?queue=NAME", (("Jobs", "Details"), "Cancel the job…"), "Cancel it",
+        "job_details.js", delayed_job, "queues?queue=NAME", (("Jobs", "Details"), "Cancel the job…"), "Cancel it",
         "is cancelled", meddle=run_job, then="it is running",
     ),
     "retry-letter": Dialog(

@@ -1,5 +1,6 @@
 """A job is found by each id that `enqueue` returns or takes, and by its key, wherever it is."""
 
+import datetime as dt
 import re
 from contextlib import closing
 
@@ -11,6 +12,7 @@ from kraft_log.tasks import Queue
 from tests.browser.controls import ask, button
 from tests.browser.dialog_checks import check_bad_day
 from tests.browser.messages_page import address, text, write
+from tests.browser.queues import acquire
 from tests.faults.harness.cluster import Cluster
 from tests.waiting import until
 
@@ -45,6 +47,14 @@ async def finds(tab, wanted, *lines):
     await expect(tab.get_by_role("status", name="Found jobs").locator("> *")).to_have_text([*map(re.compile, lines)])
 
 
+async def details(tab):
+    await button(tab.get_by_role("status", name="Found jobs"), "Details").click()
+
+
+def state_of(node, name, ref):
+    return ask(node, "GET", f"/share-groups/{name}/jobs:state?ref={ref}")
+
+
 async def test_a_pending_or_waiting_job_is_found_by_each_of_its_names(tab, node, task):
     later = task.using(key="erin", delay_s=3600).enqueue()
     later_once = task.using(deduplication_id="receipt-17", delay_s=3600).enqueue()
@@ -77,15 +87,93 @@ async def test_a_referenced_job_is_shown_and_cancelled_without_a_dead_letter(tab
     await tab.goto(f"{address(node)}/queues?queue=referenced")
     await finds(tab, later, "referenced scheduled")
     await finds(tab, f"referenced:outbox:{'0' * 32}", "only that outbox knows its place")
-
-    async def reach():
-        await finds(tab, ref, "referenced-0 at 1 waiting")
-        return button(tab, "Cancel the job…")
-
-    await check_bad_day(tab, reach, typed={}, action="Cancel it", outcome="is cancelled", name_to_type=None)
+    await finds(tab, ref, "referenced-0 at 1 waiting")
+    await details(tab)
+    await button(tab, "Cancel the job…").click()
+    dialog = tab.get_by_role("dialog").last
+    await expect(dialog).to_contain_text("becomes a dead letter, which you can retry. If the queue has not reached")
+    await dialog.get_by_label("Make it a dead letter").uncheck()
+    await expect(dialog).to_contain_text("leaves no dead letter")
+    await expect(dialog).not_to_contain_text("becomes a dead letter")
+    await button(dialog, "Cancel it").click()
     await finds(tab, ref, "finished it was cancelled")
     described = ask(node, "GET", "/share-groups/referenced")
     assert (described["lag"], described["cancelled_count"], described["dead_count"]) == (1, 1, 0)
+
+
+async def test_a_running_job_has_the_same_details_however_it_is_found_and_is_cancelled_there(tab, node, task):
+    job = task.using(key="acme").enqueue()
+    acquire(node, "running")
+    await tab.goto(f"{address(node)}/queues?queue=running")
+    table = tab.get_by_role("grid", name="Jobs", exact=True)
+    dialog = tab.get_by_role("dialog").last
+
+    async def check_details():
+        await expect(dialog.get_by_label("Reference").locator("pre")).to_have_text(job.ref)
+        await expect(dialog.locator(".actions button")).to_have_text(["Cancel the job…", "Close"])
+        await button(dialog, "Close").click()
+
+    await button(table, "Details").click()
+    await check_details()
+    for wanted in job.ref, job.id, "acme":
+        await finds(tab, wanted, "running-0 at 0 running")
+        await details(tab)
+        await check_details()
+    await tab.get_by_label("Offset").fill("0")
+    await button(tab, "Find job").click()
+    await check_details()
+
+    async def reach():
+        await button(table, "Details").click()
+        return button(tab, "Cancel the job…")
+
+    await check_bad_day(tab, reach, typed={}, action="Cancel it", outcome="asked to end it", name_to_type=None)
+    assert state_of(node, "running", job.ref)["is_cancelled"]
+
+
+async def test_a_scheduled_job_shows_its_time_and_is_run_or_cancelled_by_its_reference_or_its_key(tab, node, task):
+    early, unwanted = (task.using(key=key, delay_s=3600).enqueue() for key in ("early", "unwanted"))
+    due = dt.datetime.fromtimestamp(int(early.ref.split(":")[2]) // 1000, dt.UTC).astimezone()
+    await tab.goto(f"{address(node)}/queues?queue=scheduled")
+    await expect(tab.get_by_role("combobox", name="Topic")).to_contain_text("scheduled")
+    dialog = tab.get_by_role("dialog").last
+    for wanted in "early", early.ref:
+        await finds(tab, wanted, f"scheduled scheduled for {due:%Y-%m-%d %H:%M:%S}")
+        await details(tab)
+        await expect(dialog.get_by_label("Reference").locator("pre")).to_contain_text(early.ref)
+        await expect(dialog.locator(".actions button")).to_have_text(["Run now…", "Cancel the job…", "Close"])
+        await expect(dialog.get_by_role("link")).to_have_attribute("href", re.compile(f"/schedules.*id={early.id}"))
+        await button(dialog, "Close").click()
+    await details(tab)
+    await button(dialog, "Run now…").click()
+    await button(dialog, "Run now").click()
+    await expect(tab.get_by_role("status", name="Found jobs")).to_contain_text("scheduled-0 at 0 waiting")
+    await details(tab)
+    await expect(dialog).to_contain_text("It was scheduled for")
+    await button(dialog, "Close").click()
+
+    await finds(tab, unwanted.ref, "scheduled for")
+    await details(tab)
+    await button(dialog, "Cancel the job…").click()
+    await expect(dialog).to_contain_text("leaves no dead letter")
+    await button(dialog, "Cancel it").click()
+    await expect(tab.get_by_role("status", name="Found jobs")).to_contain_text("finished it was cancelled")
+
+
+async def test_a_unique_job_that_is_found_by_its_offset_and_cancelled_can_be_enqueued_again(tab, node, task):
+    first = task.using(deduplication_id="receipt-19").enqueue()
+    await tab.goto(f"{address(node)}/queues?queue=unique")
+    await expect(tab.get_by_text("Jobs that wait for their first delivery are not listed")).to_be_visible()
+    await tab.get_by_label("Offset").fill("0")
+    await button(tab, "Find job").click()
+    dialog = tab.get_by_role("dialog").last
+    await expect(dialog.get_by_label("Reference").locator("pre")).to_have_text(first.ref)
+    await button(dialog, "Cancel the job…").click()
+    await dialog.get_by_label("Make it a dead letter").uncheck()
+    await button(dialog, "Cancel it").click()
+    await expect(tab.locator("#notices .good")).to_contain_text("is cancelled")
+    second = task.using(deduplication_id="receipt-19").enqueue()
+    assert [state_of(node, "unique", job.ref)["state"] for job in (first, second)] == ["finished", "waiting"]
 
 
 async def test_a_followed_schedule_becomes_a_job_or_disappears_without_a_new_search(tab, node, task):
@@ -116,7 +204,7 @@ async def test_a_backlog_job_that_the_queue_has_not_reached_is_cancelled(tab, no
     await tab.goto(f"{address(node)}/queues?queue=backlog")
     await expect(tab.get_by_role("combobox", name="Topic")).to_contain_text("backlog")
     await finds(tab, last.id, "backlog-0 at 2 waiting")
-    await button(tab.get_by_role("status", name="Found jobs"), "Details").click()
+    await details(tab)
     await button(tab, "Cancel the job…").click()
     await button(tab, "Cancel it").click()
     await expect(tab.get_by_role("status", name="Found jobs")).to_contain_text("backlog-0 at 2 dying")

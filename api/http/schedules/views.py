@@ -31,6 +31,7 @@ from api.http.routing.path_templates import CLUSTER, SCHEDULES, TOPIC
 from api.http.routing.paths import check_partition, path_text
 from api.http.routing.resources import Links, next_path
 from api.http.routing.route import SecondCopy
+from api.http.shares.record_refs import ref_of_schedule
 from archive.schedule_pages import encode_export, unpack_schedules
 from archive.schedules import Timing
 from broker.schedules.calls import Pending
@@ -79,6 +80,8 @@ class ScheduleWithRecord(ScheduleData, tag="KraftScheduleWithRecord"):
     """The next times, beginning with `due`. A repeating schedule has three."""
     revision: str
     """A text that changes when the schedule is replaced with another record or other times. `if_revision` takes it."""
+    ref: str | None
+    """The reference of its job. Null if the schedule repeats, or has an `id` that a reference can't have."""
     key: FetchedData | None
     value: FetchedData | None
     headers: list[FetchedHeader]
@@ -156,10 +159,13 @@ async def get_schedule(request: web.Request, topic: Topic) -> ScheduleWithRecord
         raise ApiError(404, NOT_FOUND, message)
     schedule = pending.schedule
     request_bytes().reserve_answer(2 * pending.size_bytes)
+    image = context_of(request).node.image
+    ref = ref_of_schedule(image, topic.name, schedule_id, schedule.due_ms, schedule.value)
     return ScheduleWithRecord(
         **_fields_of(Links(request), topic, pending),
         next_times=[date_time(time_ms) or "" for time_ms in next_times(schedule.timing, schedule.due_ms)],
         revision=revision_of(schedule),
+        ref=None if schedule.timing.repeats else ref,
         key=None if schedule.key is None else as_auto(schedule.key, 0),
         value=None if schedule.value is None else as_auto(schedule.value, 0),
         headers=[FetchedHeader(*header) for header in schedule.headers],

@@ -105,7 +105,11 @@ class CancelRefResponse(Answer):
 )
 async def get_state(received: GroupRequest, query: RefQuery) -> JobStateData:
     """Show the state of the job that a reference names."""
-    return await _Trail(received, query.ref, cancels=False).follow()
+    return await state_of(received, query.ref)
+
+
+async def state_of(received: GroupRequest, ref: str) -> JobStateData:
+    return await _Trail(received, ref, cancels=False).follow()
 
 
 @route(
@@ -147,7 +151,6 @@ class _Trail:
         except ValueError as error:
             raise bad_request(str(error)) from None
         client_rights().check(ResourceType.TOPIC, [self._job.topic])
-        check_version(node.image, features.JOB_REFERENCES, "a job's reference")
         with share_errors(received.group_id):
             self._group = node.shares.coordinator.group(received.group_id)
         self._received = received

@@ -8,14 +8,14 @@ import asyncio
 from contextlib import suppress
 from typing import Annotated, Final, Literal
 
-from msgspec import Meta, structs
+from msgspec import UNSET, Meta, UnsetType, structs
 
 from api.http.access.needs import SEE_OFFSETS
 from api.http.access.rights import client_rights
 from api.http.forwarding.coordinating import GroupRequest
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
-from api.http.protocol.fields import OffsetField, PartitionField
+from api.http.protocol.fields import OffsetField, PartitionField, date_time
 from api.http.protocol.group_errors import share_errors
 from api.http.protocol.long_lists import ListReply, list_reply
 from api.http.protocol.query import SHOWN_MAX, Query
@@ -23,6 +23,7 @@ from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.shares.dead_letters import DeadLetter, find_job_and_letter
 from api.http.shares.partition_calls import at_queue_coordinator
+from api.http.shares.record_refs import ref_at
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import NOT_STARTED, SharedPartition
 from broker.shares.admin.job_reports import position_in_list
@@ -47,6 +48,8 @@ class JobQuery(Query):
     """Only the record at this offset, whatever its state is. `topic` and `partition` must leave one partition."""
     state: Literal["running", "delayed", "waiting", "dying"] | None = None
     """Only the jobs in this state."""
+    with_ref: bool = False
+    """With `offset`, also return the job's `ref` and `due`."""
     limit: Annotated[int, Meta(ge=1, le=JOBS_MAX)] = 100
 
 
@@ -78,6 +81,10 @@ class JobData(Answer):
     blocked_by_offset: int | None
     """For a job that waits for its key, the offset of the job with that key that must finish first."""
     dead_letter: DeadLetter | None
+    ref: str | UnsetType | None = UNSET
+    """With `with_ref`, the job's reference. Null if its record is gone, or if the client may not read its topic."""
+    due: str | UnsetType | None = UNSET
+    """With `with_ref`, the time for which a schedule has written the job, as RFC 3339 text in UTC, or null."""
 
 
 class JobList(Answer):
@@ -147,6 +154,8 @@ async def get_jobs(received: GroupRequest, query: JobQuery) -> ListReply[JobList
         call = FindJob(received.group_id, next(iter(topics)), query.offset)
         job, letter, is_certain = await find_job_and_letter(received, call)
         found = _with_letter(data_of(job), letter, is_certain=is_certain)
+        if query.with_ref:
+            found = await _with_ref(received, found, call.partition)
         return await list_reply(received.request, answer, [found], field="jobs")
     listings = await _ask_leaders(received, ListJobs(received.group_id, list(topics), query.state, query.limit))
     jobs = await sort((job for listing in listings for job in listing.jobs), key=position_in_list)
@@ -167,6 +176,16 @@ def _check_choice(query: JobQuery, partitions_count: int) -> None:
         raise bad_request(f"the offset may be in {partitions_count} partitions: name the record's topic and partition")
     if query.offset is not None and query.state is not None:
         raise bad_request("give either an offset or a state")
+    if query.offset is None and query.with_ref:
+        raise bad_request("with_ref needs an offset")
+
+
+async def _with_ref(received: GroupRequest, job: JobData, partition: SharedPartition) -> JobData:
+    topic = received.context.node.image.topics.get(partition.topic_id)
+    if topic is None or job.state in ("gone", "unwritten"):
+        return structs.replace(job, ref=None, due=None)
+    ref, due_ms = await ref_at(received, topic, job.partition_id, job.offset)
+    return structs.replace(job, ref=ref, due=None if due_ms is None else date_time(due_ms))
 
 
 def _with_letter(job: JobData, letter: DeadLetter | None, *, is_certain: bool) -> JobData:

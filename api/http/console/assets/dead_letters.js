@@ -4,9 +4,6 @@ import { recordAddress, topicAddress } from "./addresses.js";
 import { openForm } from "./dialog.js";
 import { element, pane, searchBox, select, show } from "./elements.js";
 import { count, zonedTime } from "./format.js";
-import { clearLetters, letterActions, missingText } from "./letter_changes.js";
-import { kindList, readOldest, readSummary } from "./letter_kinds.js";
-import { errorNotice, notice } from "./notices.js";
 import {
   cardColumn,
   contentText,
@@ -16,7 +13,11 @@ import {
   taskSection,
   textCell,
   textSection,
-} from "./queue_jobs.js";
+} from "./job_cells.js";
+import { refPart } from "./job_details.js";
+import { clearLetters, letterActions, missingText } from "./letter_changes.js";
+import { kindList, readOldest, readSummary } from "./letter_kinds.js";
+import { errorNotice, notice } from "./notices.js";
 import { call, ifDenied } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
@@ -128,7 +129,7 @@ export function createDeadLetters(group, onChange) {
         cardColumn("Job", "job", jobOf, { width: "15%" }),
         cardColumn("Key", "key", (letter) => textCell(contentText(letter.key)), { width: "9%", isWide: true }),
         cardColumn("Payload", "payload", (letter) => payloadCell(letter.value)),
-        cardColumn("Failed", "state", (letter) => zonedTime(letter.failure_timestamp), { width: "210px" }),
+        cardColumn("Failed", "state", (letter) => zonedTime(letter.failure_timestamp), { width: "250px" }),
         {
           title: "Deliveries",
           cell: (letter) => count(letter.delivery_count),
@@ -169,6 +170,12 @@ export function createDeadLetters(group, onChange) {
         textSection("Traceback", letter.traceback),
         textSection("Key", contentText(letter.key)),
         textSection("Payload", contentText(letter.value)),
+        !letter.problem &&
+          refPart(group, {
+            topic_name: letter.job_topic_name,
+            partition_id: letter.job_partition_id,
+            offset: letter.job_offset,
+          }),
       ],
       ...letterActions(group, letter),
       dismissal: "Close",

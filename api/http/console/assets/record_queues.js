@@ -3,9 +3,9 @@
 import { queueAddress } from "./addresses.js";
 import { badge, element, show } from "./elements.js";
 import { count } from "./format.js";
+import { jobState } from "./job_cells.js";
 import { missingGroups } from "./lags.js";
 import { attempt } from "./notices.js";
-import { jobState } from "./queue_jobs.js";
 import { call } from "./request.js";
 
 const GROUPS_MAX = 200; // the most that the list of lags has

@@ -5,10 +5,10 @@ import { openForm } from "./dialog.js";
 import { badge, element, emptyState, field, pageHead, show, trail, withCode } from "./elements.js";
 import { keepLoaded, tiles } from "./figures.js";
 import { bytes, count, counted, duration, zonedTime } from "./format.js";
+import { taskName, textCell } from "./job_cells.js";
 import { createLazyCells } from "./lazy_cells.js";
 import { longName } from "./long_names.js";
 import { announce, notice } from "./notices.js";
-import { taskName, textCell } from "./queue_jobs.js";
 import { call } from "./request.js";
 import {
   cancelSchedule,

@@ -130,10 +130,7 @@ async function previewTrim(read, topic, endOf) {
     partition_id: row.partition_id,
     before_offset: endOf(row),
   }));
-  const keptCount = trimmed.reduce((sum, row) => sum + row.high_watermark - endOf(row), 0);
-  const where = trimmed.length === 1 ? `partition ${trimmed[0].partition_id}` : counted(trimmed.length, "partition");
-  const content = element("p", {}, `This leaves ${counted(keptCount, "record")} in ${where}.`);
-  return { content, plan: { topic_id, partitions } };
+  return { plan: { topic_id, partitions } };
 }
 
 const trimChanges = ({ partitions }) =>

@@ -23,6 +23,8 @@ from kraft_log.core.queues.ref_texts import scheduled_ref, written_ref
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.requests import SetAccessControlRequest
+from tests.api.http.harness.job_refs import declared
+from tests.api.http.harness.job_refs import schedule as schedule_job
 from tests.api.http.harness.queues import HttpQueue
 from tests.api.http.harness.real_groups import C, group_cluster
 from tests.api.kafka.harness.rights import CLOSED, allow, deny, set_acls
@@ -194,6 +196,20 @@ async def test_a_reference_shows_no_error_and_cancels_no_schedule_beyond_the_cli
     await withhold(node, Operation.WRITE, TOPIC, queue.name)
     body = {"ref": scheduled_ref(queue.name, 1, "0" * 32)}
     assert (await api("POST", f"{queue.path}/jobs:cancel-ref", json=body)).status in (401, 403)
+
+
+async def test_a_job_has_no_reference_without_read_and_none_that_needs_write_without_write(api, node):
+    queue, _ = await declared(api)
+    scheduled = await schedule_job(queue, "job", delay_s=0, deduplication_id="once")
+
+    async def ref():
+        return (await api("GET", f"{queue.path}/jobs", params={"offset": 0, "with_ref": "true"})).body["jobs"][0]["ref"]
+
+    assert (await ref()).startswith(scheduled)
+    await withhold(node, Operation.WRITE, TOPIC, queue.name)
+    assert await ref() == written_ref(queue.name, 0, 0, b"job")
+    await withhold(node, Operation.READ, TOPIC, queue.name)
+    assert await ref() is None
 
 
 async def test_only_an_administrator_restores_schedules_for_another_owner(api, node):
