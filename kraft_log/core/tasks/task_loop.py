@@ -40,8 +40,10 @@ class TaskLoop:
     coroutine, because under gevent all threads are one, and Django refuses queries in a thread with a running loop.
     """
 
-    def __init__(self, handler: Callable[[Job], object]) -> None:
+    def __init__(self, handler: Callable[[Job], object], given_loop: asyncio.AbstractEventLoop | None = None) -> None:
+        """With `given_loop`, the coroutines run there instead. That loop must run in another thread than the worker."""
         self._handler = handler
+        self._given_loop = given_loop
         self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
         self._thread = threading.Thread(target=self._serve, name="kraft-loop", daemon=True)
         self._starting = new_mutex()
@@ -50,12 +52,16 @@ class TaskLoop:
     def __call__(self, job: Job) -> object:
         if not inspect.iscoroutine(result := self._handler(job)):
             return result
+        loop = self._given_loop or self._own_loop()
+        rest = until_cancelled(job, await_function(result, job, self._closed.is_set))
+        return asyncio.run_coroutine_threadsafe(rest, loop).result()
+
+    def _own_loop(self) -> asyncio.AbstractEventLoop:
         with self._starting:
             loop = self._runner.get_loop()
             if self._thread.ident is None:
                 start_safely(self._thread)
-        rest = until_cancelled(job, await_function(result, job, self._closed.is_set))
-        return asyncio.run_coroutine_threadsafe(rest, loop).result()
+        return loop
 
     def close(self) -> None:
         """Cancel what the tasks have left running, and close the loop."""

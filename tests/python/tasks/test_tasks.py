@@ -50,6 +50,19 @@ async def test_tasks_run_with_their_options_and_async_tasks_share_a_loop(name, k
     assert current_job() is None
 
 
+@pytest.mark.ci
+async def test_adrain_runs_async_tasks_on_the_callers_loop(name, kraft_client):
+    queue, loops = Queue(name), []
+
+    @queue.task
+    async def note():
+        loops.append(asyncio.get_running_loop())
+
+    await note.aenqueue()
+    await queue.task(name="idle")(lambda: None).aenqueue()
+    assert (await queue.adrain(), loops) == ((2, 0, 0), [asyncio.get_running_loop()])
+
+
 def test_a_delayed_job_is_cancelled_by_its_id_also_if_it_is_deduplicated(name, kraft_client):
     later = Queue(name).task(name="idle")(lambda: None).using(delay_s=3600)
     jobs = [later.enqueue(), *(later.using(deduplication_id="click").enqueue() for _ in range(2))]
