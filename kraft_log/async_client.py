@@ -14,7 +14,7 @@ from kraft_log.api import AsyncApi
 from kraft_log.core.access.settings import BaseClient
 from kraft_log.core.batch import OpenBatch, check_commit
 from kraft_log.core.consuming.holders import TaskHolder
-from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, Reading
+from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, SESSION_TIMEOUT_S, Reading
 from kraft_log.core.consuming.member import ClientMember, check_max_records, checked_wait_s
 from kraft_log.core.consuming.reader import Item, Pages, Reader
 from kraft_log.core.hidden_locals import methods_hide_locals
@@ -224,6 +224,7 @@ class AsyncClient(BaseClient):
         start: Literal["earliest", "latest"] = "earliest",
         auto_commit: bool = True,
         rebalance_timeout_s: float | dt.timedelta = REBALANCE_TIMEOUT_S,
+        session_timeout_s: float | dt.timedelta = SESSION_TIMEOUT_S,
         isolation: Literal["read_committed", "read_uncommitted"] = "read_committed",
         skip_damaged: bool = False,
         schema: bool = False,
@@ -240,6 +241,7 @@ class AsyncClient(BaseClient):
         session = self._parts.lasting_session()
         writers = self._parts.writers.using(session)
         reading = Reading(topic_names(topics), group, start, isolation, in_seconds(rebalance_timeout_s), schema)
+        reading = reading._replace(session_timeout_s=in_seconds(session_timeout_s))
         return AsyncConsumer(
             ClientMember(session, reading, writers=writers, auto_commit=auto_commit, skip_damaged=skip_damaged)
         )

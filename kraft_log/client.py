@@ -12,7 +12,7 @@ from kraft_log._hints import lists_keywords
 from kraft_log.api import Api
 from kraft_log.core.access.settings import BaseClient
 from kraft_log.core.batch import OpenBatch, check_commit
-from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, Reading
+from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, SESSION_TIMEOUT_S, Reading
 from kraft_log.core.consuming.member import ClientMember, check_max_records, checked_wait_s
 from kraft_log.core.consuming.reader import Item, Pages, Reader
 from kraft_log.core.hidden_locals import methods_hide_locals
@@ -305,6 +305,7 @@ class Client(BaseClient):
         start: Literal["earliest", "latest"] = "earliest",
         auto_commit: bool = True,
         rebalance_timeout_s: float | dt.timedelta = REBALANCE_TIMEOUT_S,
+        session_timeout_s: float | dt.timedelta = SESSION_TIMEOUT_S,
         isolation: Literal["read_committed", "read_uncommitted"] = "read_committed",
         skip_damaged: bool = False,
         schema: bool = False,
@@ -325,7 +326,8 @@ class Client(BaseClient):
         Ask for the next record only after you have handled the last one. A read-ahead raises RuntimeError.
 
         When a member joins or leaves, the group waits until this consumer has finished its current record. If that
-        takes longer than `rebalance_timeout_s`, the record goes to another member.
+        takes longer than `rebalance_timeout_s`, the record goes to another member. If this consumer is killed or cut
+        off, the whole group waits for `session_timeout_s`, which is at least 6.
 
         With `isolation="read_uncommitted"` you also get the records of open and aborted transactions. Damaged records
         raise `Refused`, unless `skip_damaged` lets the consumer log a warning and skip them. With `schema`, a
@@ -334,6 +336,7 @@ class Client(BaseClient):
         session = self._parts.lasting_session()
         writers = self._parts.writers.using(session)
         reading = Reading(topic_names(topics), group, start, isolation, in_seconds(rebalance_timeout_s), schema)
+        reading = reading._replace(session_timeout_s=in_seconds(session_timeout_s))
         return Consumer(
             ClientMember(session, reading, writers=writers, auto_commit=auto_commit, skip_damaged=skip_damaged)
         )

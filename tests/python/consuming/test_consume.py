@@ -10,6 +10,7 @@ import time
 import pytest
 
 from kraft_log import AsyncClient, KraftError, Message, Refused
+from kraft_log.core.consuming.instance import Instance
 from kraft_log.testing import cluster
 from tests.python.harness.both_clients import take, values
 from tests.waiting import wait_until
@@ -38,11 +39,11 @@ def test_a_record_whose_handler_raises_comes_again(kraft, topic):
 
 @pytest.mark.sampled(1)
 def test_a_slow_handler_stays_a_member_and_its_record_stays_uncommitted(connect, proxy, topic, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.consuming.instance.INSTANCE_TIMEOUT_MS", 1_000)
+    monkeypatch.setattr("kraft_log.core.consuming.instance.SESSION_TIMEOUT_S_MIN", 1)
     monkeypatch.setattr("kraft_log.core.consuming.member.HEARTBEAT_S", 0.1)
     kraft = connect(proxy.address)
     kraft.send_many(topic, list("abc"))
-    with kraft.consume(topic, group=topic) as records:
+    with kraft.consume(topic, group=topic, session_timeout_s=1) as records:
         assert values(take(records, 2)) == ["a", "b"]
         wait_until(
             lambda: sum(request.startswith("GET") and "/assignments" in request for request in proxy.requests) > 16
@@ -213,8 +214,18 @@ def test_latest_skips_old_records_but_not_one_whose_handler_raises(kraft, topic)
         assert records.poll(30).text == "new"
 
 
+def test_the_coordinator_gets_the_session_timeout(kraft, topic, monkeypatch):
+    sent = []
+    real = Instance._settings
+    monkeypatch.setattr(Instance, "_settings", lambda *arguments: sent.append(real(*arguments)) or sent[-1])
+    for options in ({}, {"session_timeout_s": 6}):
+        with kraft.consume(topic, group=topic, **options):
+            pass
+    assert [settings["consumer.instance.timeout.ms"] for settings in sent] == [30_000, 6_000]
+
+
 def test_bad_arguments_are_refused_at_once(kraft):
-    for arguments in ({"start": 5}, {"isolation": "none"}, {"rebalance_timeout_s": 0}):
+    for arguments in ({"start": 5}, {"isolation": "none"}, {"rebalance_timeout_s": 0}, {"session_timeout_s": 5}):
         with pytest.raises(ValueError, match=next(iter(arguments))):
             kraft.consume("t", group="g", **arguments)
     records = kraft.consume("t", group="g")

@@ -18,10 +18,9 @@ from pathlib import Path
 from typing import Any
 
 import kraft_log
-from kraft_log.core.consuming import instance
 
 STYLES = ("loop", "async", "batches", "by-hand")
-INSTANCE_TIMEOUT_MS = 8_000
+SESSION_TIMEOUT_S = 8
 """Shorter than the client's own, so that the group spends less of a round waiting for killed members."""
 SLOW_SHARE = 0.03
 SLOW_S = (0.3, 2.0)
@@ -70,7 +69,9 @@ class Application(logging.Handler):
 
     def _consume(self, style: str) -> None:
         with kraft_log.Client(self._servers) as kraft:
-            consumer = kraft.consume(self._topic, group=self._topic, auto_commit=style != "by-hand")
+            consumer = kraft.consume(
+                self._topic, group=self._topic, session_timeout_s=SESSION_TIMEOUT_S, auto_commit=style != "by-hand"
+            )
             with self._stoppable(consumer) as records:
                 if style == "by-hand":
                     self._commit_by_hand(records)
@@ -93,7 +94,9 @@ class Application(logging.Handler):
     async def _consume_async(self) -> None:
         async with (
             kraft_log.AsyncClient(self._servers) as kraft,
-            self._stoppable(kraft.consume(self._topic, group=self._topic)) as records,
+            self._stoppable(
+                kraft.consume(self._topic, group=self._topic, session_timeout_s=SESSION_TIMEOUT_S)
+            ) as records,
         ):
             async for record in records:
                 await asyncio.to_thread(self._process, [record], time.monotonic())
@@ -110,7 +113,6 @@ class Application(logging.Handler):
 
 def main() -> None:
     servers, topic, style, name, path, seed = sys.argv[1:]
-    instance.INSTANCE_TIMEOUT_MS = INSTANCE_TIMEOUT_MS  # type: ignore[misc]  # the client has no argument for it
     application = Application(servers, topic, name, Path(path), int(seed))
     logging.getLogger("kraft_log").addHandler(application)
     application.run(style)
