@@ -8,12 +8,12 @@
             print(record.json())
 
 `AsyncClient` has the same methods for asyncio. The public API consists of the names in `__all__` and the modules
-`api_types`, `tasks`, `outbox`, `testing`, `django_outbox`, `django_tasks` and `django_worker`.
+`api_types`, `tasks`, `outbox`, `inbox`, `testing`, `django_outbox`, `django_inbox`, `django_tasks` and `django_worker`.
 docs/guides/python.md explains them.
 
 This package imports no other package of Kraft. Each name is imported at its first use, so that a program loads only the
 client that it uses. Both clients pass their work on to the private folder `core/`. `celery/` is the transport
-that makes Kraft a broker for Celery, and `django_outbox/` is the outbox as an application of Django.
+that makes Kraft a broker for Celery. `django_outbox/` and `django_inbox/` are applications of Django.
 """
 
 from importlib import import_module  # noqa: TID251 - the checkers see the same imports below

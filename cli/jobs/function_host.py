@@ -1,6 +1,7 @@
 """The program that imports the function of `kraft work --call` or the queue of `--tasks`, and runs the jobs.
 
-For `--outbox`, a further process of this program gets no jobs, and only runs the relay.
+For `--outbox` and `--inbox`, a further process of this program gets no jobs, and only runs that service. For
+`kraft inbox`, it calls one method of the inbox.
 
 The command runs this file as a script in a new interpreter, because the application may have packages with the same
 names as Kraft's. So the file imports only `kraft_log` and msgspec. The command imports the messages from here.
@@ -32,7 +33,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import Context, copy_context
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import msgspec
 from msgspec import Struct
@@ -64,24 +65,40 @@ WAKE_S: Final = 1.0
 LEFTOVERS_S: Final = 0.05
 """How often a coroutine that has ended past its time limit checks whether what it may have started has ended too."""
 
+Service = Literal["outbox", "inbox"]
+
+
+class InboxCall(Struct, frozen=True):
+    method: str
+    keywords: dict[str, object]
+
 
 class HostOptions(Struct, frozen=True, kw_only=True):
     """The options of the command that this process needs. It gets them as JSON in its last argument."""
 
-    runs_tasks: bool
-    slots_count: int
+    runs_tasks: bool = False
+    slots_count: int = 1
     """How many jobs may run at a time, in a process and in the processes that it replaces together."""
-    accepts_late: bool
-    is_quiet: bool
-    prints_json: bool
+    accepts_late: bool = False
+    is_quiet: bool = False
+    prints_json: bool = False
     topics: tuple[str, ...] = ()
     """The topics that the command names. Without any, a worker of tasks reads all topics of its queue."""
     group: str = ""
     """The group that the command names. A worker of tasks has the group of its queue instead."""
     runs_relay: bool = False
-    drains_relay: bool = False
-    """Whether the process sends the outbox's rows before it reports that it is ready, and none afterwards."""
+    runs_inbox: bool = False
+    drains_service: bool = msgspec.field(default=False, name="drains_relay")
+    """Whether the process does the service's work before it reports that it is ready, and none afterwards."""
+    inbox_call: InboxCall | None = None
     reports_vitals: bool = False
+
+    @property
+    def service(self) -> Service | None:
+        """What the process runs instead of jobs."""
+        if self.runs_inbox:
+            return "inbox"
+        return "outbox" if self.runs_relay else None
 
 
 class Message(Struct, tag=True, array_like=True):
@@ -144,12 +161,22 @@ class Vitals(Message):
     report: vitals.Report
 
 
+class InboxResult(Message):
+    content: bytes
+    """What the method of the `InboxCall` has returned, as MessagePack."""
+
+
 class Signalled(Message):
     """The process has got one of the `STOP_SIGNALS`, and asks to be ended when its jobs have finished."""
 
 
 _AnyMessage = StartJob | InterruptJob | ReportFailure | Stopping | Ready | Unusable | JobEnded | Vitals | Signalled
-_decode: Final = msgspec.msgpack.Decoder(_AnyMessage).decode
+_decode: Final = msgspec.msgpack.Decoder(_AnyMessage | InboxResult).decode
+
+
+def host_command(name: str, descriptor: int, options: HostOptions) -> list[str]:
+    """Return the command that starts this program for `module:name`, with the descriptor of its socket."""
+    return [sys.executable, "-P", __file__, name, str(descriptor), msgspec.json.encode(options).decode()]
 
 
 def frame_of(message: Message) -> bytes:
@@ -520,11 +547,14 @@ def _set_up_log(options: HostOptions, *, as_json: bool) -> bool:
     return shows_deliveries and not as_json
 
 
-def _run_relay(outbox: Any, link: socket.socket, options: HostOptions) -> None:
-    """Run the outbox's relay until the command closes the socket."""
-    module = sys.modules.get("kraft_log.outbox")
-    if module is None or not isinstance(outbox, module.Outbox):
-        link.sendall(frame_of(Unusable("it must be a kraft_log.outbox.Outbox")))
+def _run_service(found: Any, link: socket.socket, options: HostOptions) -> None:
+    """Run the outbox's relay or the inbox until the command closes the socket."""
+    class_name = f"{options.service}".title()
+    if not isinstance(found, getattr(sys.modules.get(f"kraft_log.{options.service}"), class_name, ())):
+        link.sendall(frame_of(Unusable(f"it must be a kraft_log.{options.service}.{class_name}")))
+        return
+    if options.inbox_call is not None:
+        link.sendall(frame_of(_call_inbox(found, options.inbox_call)))
         return
     stop = threading.Event()
 
@@ -533,21 +563,50 @@ def _run_relay(outbox: Any, link: socket.socket, options: HostOptions) -> None:
             pass
         stop.set()
 
+    def run(*, drain: bool) -> None:
+        if options.service == "outbox":
+            found._relay_as_main(stop, drain=drain)  # noqa: SLF001 - it exists for this program
+        else:
+            found._run_as_main(stop, drain=drain, on_stuck=lambda: _end_stuck_process(link))  # noqa: SLF001 - as above
+
     threading.Thread(target=await_close, daemon=True).start()
     ready = Ready(options.prints_json or application_prints_json(), None, [])
     _set_up_log(options, as_json=ready.prints_json)
-    if options.drains_relay:
-        try:
-            outbox._relay_as_main(stop, drain=True)  # noqa: SLF001 - it exists for this program
-        except Exception as error:  # noqa: BLE001 - shown to the user
-            link.sendall(frame_of(Unusable(f"{type(error).__name__}: {error}".partition("\n")[0])))
-        else:
-            link.sendall(frame_of(ready))
-            stop.wait()
+    try:
+        if options.service == "inbox":
+            found._check_handlers()  # noqa: SLF001 - as above
+        if options.drains_service:
+            run(drain=True)
+    except Exception as error:  # noqa: BLE001 - shown to the user
+        link.sendall(frame_of(_failure_of(error)))
+        return
+    link.sendall(frame_of(ready))
+    if options.drains_service:
+        stop.wait()
     else:
-        link.sendall(frame_of(ready))
         _handle_signals(lambda: link.sendall(frame_of(Signalled())))
-        outbox._relay_as_main(stop, drain=False)  # noqa: SLF001 - as above
+        run(drain=False)
+
+
+def _call_inbox(inbox: Any, call: InboxCall) -> Message:
+    try:
+        result = inbox._call_as_main(lambda: getattr(inbox, call.method)(**call.keywords))  # noqa: SLF001 - it exists for this program
+    except Exception as error:  # noqa: BLE001 - shown to the user
+        return _failure_of(error)
+    return InboxResult(msgspec.msgpack.encode(result))
+
+
+def _failure_of(error: Exception) -> Unusable:
+    return Unusable(f"{type(error).__name__}: {error}".partition("\n")[0])
+
+
+def _end_stuck_process(link: socket.socket) -> None:
+    """End this process at once, because a clean exit could wait for the handler that hangs."""
+    flush_reports()
+    with contextlib.suppress(OSError):
+        link.sendall(frame_of(Unusable("a handler is still running after its time limit")))
+        sys.stdout.flush()
+    os._exit(1)
 
 
 def _send_vitals(link: socket.socket, report: vitals.Report) -> None:
@@ -569,8 +628,8 @@ def main() -> None:
         link.settimeout(None)
         if options.reports_vitals:
             vitals.listeners.append(lambda report: _send_vitals(link, report))
-        if options.runs_relay and not isinstance(found, Unusable):
-            _run_relay(found, link, options)
+        if options.service is not None and not isinstance(found, Unusable):
+            _run_service(found, link, options)
             return
         loaded = found if isinstance(found, Unusable) else _handler_of(found, runs_tasks=options.runs_tasks)
         if isinstance(loaded, Unusable):

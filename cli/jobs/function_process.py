@@ -10,14 +10,12 @@ descendants have ended.
 import contextlib
 import itertools
 import socket
-import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
-import msgspec
 
 from cli.jobs import function_host
 from cli.jobs.function_host import (
@@ -64,7 +62,7 @@ EXIT_S: Final = 30.0
 
 
 class Call(NamedTuple):
-    """The function, queue or outbox as `module:name`, and the environment of the processes that import it."""
+    """The function, queue, outbox or inbox as `module:name`, and the environment of the processes that import it."""
 
     name: str
     environment: Mapping[bytes, bytes]
@@ -74,8 +72,8 @@ class Call(NamedTuple):
     part: Part
 
     def __str__(self) -> str:
-        if self.options.runs_relay:
-            return f"--outbox {self.name}"
+        if self.options.service is not None:
+            return f"--{self.options.service} {self.name}"
         return f"{'--tasks' if self.options.runs_tasks else '--call'} {self.name}"
 
 
@@ -117,8 +115,8 @@ def _replace_processes(
         if is_ready and _prepare_queue(pool, call, process):
             has_been_ready = True
             ready_s = time.monotonic()
-            if call.options.runs_relay:
-                _relay_until_retired(pool, call, process)
+            if call.options.service is not None:
+                _serve_until_retired(pool, call, process)
             else:
                 _work_until_retired(pool, call, process, threads)
             if not process.retired.is_set():
@@ -144,9 +142,9 @@ def _replace_processes(
         pool.notices.print(notice, level="WARNING", traceback=process.crash.traceback)
 
 
-def _relay_until_retired(pool: WorkerPool, call: Call, process: "FunctionProcess") -> None:
-    """Wait until the relay's process has ended or must end, and let it exit."""
-    while not (call.options.drains_relay or pool.stop.is_set() or process.retired.wait(WATCH_S)):
+def _serve_until_retired(pool: WorkerPool, call: Call, process: "FunctionProcess") -> None:
+    """Wait until the process of a relay or an inbox has ended or must end, and let it exit."""
+    while not (call.options.drains_service or pool.stop.is_set() or process.retired.wait(WATCH_S)):
         pass
     process.close()
 
@@ -213,9 +211,8 @@ class FunctionProcess:
         self._link, other_end = socket.socketpair()
         self._sender = _MessageSender(self._link)
         with other_end:
-            options = msgspec.json.encode(call.options).decode()
             descriptor = other_end.fileno()
-            arguments = [sys.executable, "-P", function_host.__file__, call.name, str(descriptor), options]
+            arguments = function_host.host_command(call.name, descriptor, call.options)
             self._process = pool.processes.start(arguments, call.environment, pass_fds=[descriptor])
         if self._process is None:
             self._is_over.set()

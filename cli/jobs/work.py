@@ -18,9 +18,10 @@ from cli.client.node_servers import add_nodes
 from cli.completion import complete_groups, complete_topics
 from cli.jobs.command_handler import CommandHandler
 from cli.jobs.first_process import fork_if_first_process
-from cli.jobs.function_host import HostOptions
+from cli.jobs.function_host import HostOptions, Service
 from cli.jobs.function_process import Call, keep_process
 from cli.jobs.health import Part
+from cli.jobs.object_names import is_object_name
 from cli.jobs.worker_pool import WorkerPool
 from cli.jobs.worker_sessions import ClusterAccess, WorkerSession, access_of
 from cli.terminal.failure import ExitCode, Failure
@@ -105,6 +106,11 @@ class _WorkCommand(KraftCommand):
     help="Run the relay of this kraft_log.outbox.Outbox in a further process, alone or beside the jobs.",
 )
 @click.option(
+    "--inbox",
+    metavar="MODULE:INBOX",
+    help="Run this kraft_log.inbox.Inbox in a further process, alone or beside a relay and the jobs.",
+)
+@click.option(
     "--processes",
     "processes_count",
     type=click.IntRange(1, PROCESSES_MAX),
@@ -141,6 +147,7 @@ def work(
     function: str | None,
     decode: bool,
     outbox: str | None,
+    inbox: str | None,
     processes_count: int | None,
     jobs_max: int | None,
     accept_late: bool,
@@ -152,6 +159,7 @@ def work(
       kraft work --tasks app.tasks:mails -j 8
       kraft work --tasks app.tasks:shop shop.images
       kraft work --tasks app.tasks:mails --outbox app.db:outbox
+      kraft work --inbox app.billing:inbox --outbox app.db:outbox
       kraft work mails -g senders -j 4 -- ./send-mail
       kraft work mails -g senders --drain --time-limit 5m -- ./send-mail
       kraft work photos -g resizers --processes 4 --call app.photos:resize
@@ -197,12 +205,13 @@ def work(
     arguments = click.get_current_context().meta[_COMMAND]
     named_topics = topics
     has_jobs = bool(topics or arguments) or any(given is not None for given in (queue, group_id, function))
-    if outbox is not None:
-        _check_outbox(outbox, has_jobs=has_jobs, drain=drain)
-    if outbox is not None and not has_jobs:
+    named_services: dict[Service, str | None] = {"outbox": outbox, "inbox": inbox}
+    services = {service: name for service, name in named_services.items() if name is not None}
+    _check_services(services, has_jobs=has_jobs, drain=drain)
+    if services and not has_jobs:
         # The pool needs an order, but starts no worker.
-        topics = (outbox,)
-        group_id = outbox
+        topics = tuple(services.values())
+        group_id = topics[0]
     elif queue is not None:
         _check_queue(queue, is_alone=not arguments and group_id is None and function is None, decode=decode)
         function = queue
@@ -247,12 +256,17 @@ def work(
         tasks += [partial(keep_process, pool, call)] * (processes_count or 1)
     elif has_jobs:
         tasks.append(partial(pool.work, CommandHandler(pool, arguments)))
-    if outbox is not None:
-        relay_options = structs.replace(
-            options, runs_tasks=False, runs_relay=True, drains_relay=drain, reports_vitals=address is not None
+    for service, name in services.items():
+        own_options = structs.replace(
+            options,
+            runs_tasks=False,
+            runs_relay=service == "outbox",
+            runs_inbox=service == "inbox",
+            drains_service=drain,
+            reports_vitals=address is not None,
         )
-        pool.health.add(relay := Part("relay", outbox), has_database=True)
-        tasks.append(partial(keep_process, pool, Call(outbox, environment, relay_options, None, relay)))
+        pool.health.add(part := Part("relay" if service == "outbox" else service, name), has_database=True)
+        tasks.append(partial(keep_process, pool, Call(name, environment, own_options, None, part)))
     with _watched(pool, access, address, worker if has_jobs else None):
         pool.run(tasks)
 
@@ -317,31 +331,28 @@ def _check_queue(queue: str, *, is_alone: bool, decode: bool) -> None:
         raise click.UsageError("--decode needs --call or a command. The jobs of tasks are written without a schema.")
     if not is_alone:
         raise click.UsageError("--tasks takes no -g, --call or command, because the queue has them all.")
-    if not _is_object_name(queue):
+    if not is_object_name(queue):
         raise click.UsageError(f"--tasks {queue}: expected module:queue, such as app.tasks:mails for app/tasks.py.")
 
 
-def _check_outbox(outbox: str, *, has_jobs: bool, drain: bool) -> None:
-    if not _is_object_name(outbox):
-        raise click.UsageError(f"--outbox {outbox}: expected module:outbox, such as app.db:outbox for app/db.py.")
-    if has_jobs and drain:
-        raise click.UsageError(
-            "--drain can't wait for rows and jobs at once. Drain --outbox alone, and then the queue."
-        )
+def _check_services(services: dict[Service, str], *, has_jobs: bool, drain: bool) -> None:
     values = click.get_current_context().params
-    if not has_jobs and (values["slots"] > 1 or any(values[name] for name in _OPTIONS_OF_JOBS)):
-        raise click.UsageError(
-            "--outbox alone runs no jobs. Add --tasks MODULE:QUEUE, or leave out the options for jobs."
-        )
+    for service, name in services.items():
+        if not is_object_name(name):
+            example = f"app.db:{service} for app/db.py"
+            raise click.UsageError(f"--{service} {name}: expected module:{service}, such as {example}.")
+        if drain and (has_jobs or len(services) > 1):
+            raise click.UsageError(
+                f"--drain waits for one thing at a time. Drain --{service} alone, and then the rest."
+            )
+        if not has_jobs and (values["slots"] > 1 or any(values[option] for option in _OPTIONS_OF_JOBS)):
+            raise click.UsageError(
+                f"--{service} alone runs no jobs. Add --tasks MODULE:QUEUE, or leave out the options for jobs."
+            )
 
 
 def _check_function(function: str, arguments: list[str]) -> None:
     if arguments:
         raise click.UsageError("Give --call or a command after --, not both.")
-    if not _is_object_name(function):
+    if not is_object_name(function):
         raise click.UsageError(f"--call {function}: expected module:function, such as app.mail:send for app/mail.py.")
-
-
-def _is_object_name(text: str) -> bool:
-    module, _, path = text.partition(":")
-    return all(name.isidentifier() for name in (*module.split("."), *path.split("."))) and not module.endswith(".py")

@@ -158,7 +158,7 @@ A suggestion is a subcommand, an option, a whole command, or a sentence, which b
 """
 
 DESTRUCTIVE: Final = frozenset({
-    "purge", "delete", "trim", "remove", "cancel", "abort", "revoke", "recover", "seek", "down",
+    "purge", "delete", "trim", "remove", "cancel", "abort", "revoke", "recover", "seek", "down", "drop", "reset",
     "--fresh", "--remove", "--delete", "--discard", "--permanent", "--accept-loss", "--unclean", "--force",
     "--take-over", "--allow-expiry", "--remove-denies",
 })  # fmt: skip

@@ -6,7 +6,8 @@ A call of a client begins in the folder of its feature:
 - `batch.py`: `atomic`, which can both write records and commit a consumer's offsets.
 - `queues/`: `declare_queue` and `work`.
 - `tasks/`: Python functions as the jobs of a queue.
-- `outbox/`: rows in the application's database, and their relay. `databases/` runs its statements.
+- `outbox/`: rows in the application's database, and their relay.
+- `inbox/`: records that are applied to the application's database. `databases/` runs the statements of both.
 
 All features reach the cluster through these folders:
 - `access/` finds the cluster and logs in. Nodes share its reader of properties files.

@@ -14,23 +14,24 @@ from types import ModuleType
 from typing import Any, Final, TypeAlias
 
 import kraft_log
-from kraft_log import outbox, tasks, testing
+from kraft_log import inbox, outbox, tasks, testing
 from kraft_log.core.protocol.calls import CommonOptions, GivenOptions
 from scripts.manual.markup import fenced, page, prose, table
 
 Function: TypeAlias = ast.FunctionDef | ast.AsyncFunctionDef
 WIDTH: Final = 88
-MODULES: Final = ("client", "async_client", "records", "errors", "tasks", "outbox", "testing")
+MODULES: Final = ("client", "async_client", "records", "errors", "tasks", "outbox", "inbox", "testing")
 """The modules that define the public names, in the order of the page."""
-ABOUT_CLASSES: Final = """These are the public names of `kraft_log` and its modules `tasks`, `outbox` and `testing`.
-[The Python client](python-client.md) explains how they behave when something fails.
+ABOUT_CLASSES: Final = """These are the public names of `kraft_log` and its modules `tasks`, `outbox`, `inbox` and
+`testing`. [The Python client](python-client.md) explains how they behave when something fails.
 In the async classes, `(...)` stands for the same arguments as in the blocking class."""
 ABOUT_OPTIONS: Final = """`kraft.api` has a method for each [route](routes.md).
 `kraft.api.using(...)` returns the same methods with other options:"""
 
 
 def classes() -> str:
-    exported = [getattr(module, name) for module in (kraft_log, tasks, outbox, testing) for name in module.__all__]
+    modules = (kraft_log, tasks, outbox, inbox, testing)
+    exported = [getattr(module, name) for module in modules for name in module.__all__]
     public: list[Any] = sorted(
         filter(callable, exported),
         key=lambda definition: (MODULES.index(definition.__module__.split(".")[1]), _node(definition).lineno),

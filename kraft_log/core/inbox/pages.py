@@ -1,0 +1,214 @@
+"""Reads the next records of some partitions of a topic, from positions that name their log as those of `read` do (S17).
+
+Unlike in `read`, each partition has its own result, so one that is offline or has lost its position holds up no other.
+
+Invariant (P10): the records of a `Page` are the next ones after its start, in the log that the start names.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+
+from kraft_log.core.consuming.bookmark import LOSS_MARK
+from kraft_log.core.consuming.columns import COLUMNS, partitions_in
+from kraft_log.core.consuming.read_positions import MAY_BE_RECREATED, TOPIC_ID
+from kraft_log.core.consuming.reader import PAGE_BYTES, PAGE_RECORDS
+from kraft_log.core.protocol.error_codes import OFFSET_OUT_OF_RANGE, OTHER_HISTORY, RETRIABLE
+from kraft_log.core.requests.session import CALLS
+from kraft_log.errors import KraftError, Refused, Unavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from kraft_log.api_types import ConsumeRequest, PartitionPosition, PositionCheck
+    from kraft_log.core.consuming.columns import PartitionColumns
+    from kraft_log.core.protocol.calls import Options
+    from kraft_log.core.requests.session import Session
+    from kraft_log.records import Record
+
+WAIT_MS: Final = 1000
+UNCHECKED: Final = -1
+_ONE_ROUND: Final[Options] = {"patient": False, "timeout_s": 10.0}
+"""An outage must not pass unseen, because the cluster may come back as an old copy of itself."""
+_RECREATED: Final = "its topic was recreated or restored, or its position is from another cluster"
+
+
+class Position(NamedTuple):
+    """Where a partition continues. What is None is taken from the log at the next read."""
+
+    topic_id: str | None = None
+    offset: int | None = None
+    """The next offset. None means the oldest record."""
+    leader_epoch: int | None = None
+    last_offset: int | None = None
+    last_timestamp: int | None = None
+
+    def after(self, record: Record) -> Position:
+        return Position(self.topic_id, record.offset + 1, self.leader_epoch, record.offset, record.timestamp)
+
+
+class Cursor(NamedTuple):
+    position: Position
+    loss_mark: int = UNCHECKED
+    """The topic's mark at which a node has last checked the position."""
+
+
+class Page(NamedTuple):
+    """The next records of a partition, which may be none. Its end is past the markers that follow them."""
+
+    records: Sequence[Record]
+    end: Cursor
+
+
+class LostPosition(NamedTuple):
+    """To read on from the position would skip records."""
+
+    reason: str
+
+
+Result: TypeAlias = Page | LostPosition | KraftError
+
+
+async def read_pages(session: Session, topic: str, cursors: Mapping[int, Cursor]) -> dict[int, Result]:
+    """Wait briefly for records, and return the results by partition. A partition without one should ask again."""
+    read = _Read(session, topic, dict(cursors))
+    try:
+        await read.run()
+    except KraftError as error:
+        return dict.fromkeys(cursors, error) | read.results
+    return read.results
+
+
+async def read_ends(session: Session, topic: str) -> tuple[str, dict[int, int]]:
+    """Return the topic's id, and the offset after the last committed record of each partition. Raises KraftError."""
+    call = CALLS.consume_records(topic, "-", {"max_poll_records": 1, "fetch_max_bytes": 1}, timeout=0)
+    answer = await session.request(call._replace(is_write=False, accept=COLUMNS))
+    parts = partitions_in(answer)
+    for part in parts:
+        if part.error_code is not None:
+            raise _error_of(part)
+    return answer.headers[TOPIC_ID], {part.partition_id: part.last_stable_offset for part in parts}
+
+
+class _Read:
+    def __init__(self, session: Session, topic: str, cursors: dict[int, Cursor]) -> None:
+        self.results: dict[int, Result] = {}
+        self._session = session
+        self._topic = topic
+        self._cursors = cursors
+        """The partitions that have no result yet."""
+
+    async def run(self) -> None:
+        await self._check([partition for partition, cursor in self._cursors.items() if cursor.loss_mark == UNCHECKED])
+        if not self._cursors:
+            return
+        try:
+            await self._fetch()
+        except Refused as error:
+            if error.code in MAY_BE_RECREATED:
+                self._compare_topic_id(await self._topic_id())
+            if (partition := error.details.get("partition_id")) in self._cursors:
+                self._end(partition, self._result_of_refusal(self._cursors[partition], error))
+            elif self._cursors and partition is None:
+                raise
+
+    def _end(self, partition: int, result: Result) -> None:
+        self.results[partition] = result
+        del self._cursors[partition]
+
+    async def _topic_id(self) -> str:
+        return (await self._session.ask(CALLS.get_topic(self._topic), **_ONE_ROUND))["topic_id"]
+
+    def _compare_topic_id(self, topic_id: str) -> None:
+        for partition, cursor in list(self._cursors.items()):
+            if cursor.position.topic_id not in (None, topic_id):
+                self._end(partition, LostPosition(_RECREATED))
+
+    async def _check(self, partitions: list[int], loss_mark: int = 0) -> None:
+        """Have a node check these positions, and end the partitions whose position does not pass."""
+        if not partitions:
+            return
+        topic_id = await self._topic_id()
+        self._compare_topic_id(topic_id)
+        groups = [[partition for partition in partitions if partition in self._cursors]]
+        while groups:
+            group = groups.pop()
+            try:
+                await self._check_together(group, topic_id, loss_mark)
+            except KraftError as error:
+                if len(group) > 1 and error.status is not None:  # a node names only the first failure
+                    groups += [group[: len(group) // 2], group[len(group) // 2 :]]
+                    continue
+                is_lost = error.code == OTHER_HISTORY
+                for partition in group:
+                    self._end(partition, LostPosition(str(error).partition(", so ")[0]) if is_lost else error)
+
+    async def _check_together(self, partitions: list[int], topic_id: str, loss_mark: int) -> None:
+        entries = [_entry_of(partition, self._cursors[partition].position) for partition in partitions]
+        request: PositionCheck = {"topic_id": topic_id, "loss_mark": loss_mark, "partitions": entries}
+        call = CALLS.check_position(self._topic, request)._replace(is_write=False)
+        checked = await self._session.ask(call, retry=False, **_ONE_ROUND)
+        for partition in partitions:
+            leader_epoch = checked["leader_epochs"][partition]
+            position = self._cursors[partition].position._replace(topic_id=topic_id, leader_epoch=leader_epoch)
+            self._cursors[partition] = Cursor(position, checked["loss_mark"])
+
+    async def _fetch(self) -> None:
+        positions = {partition: cursor.position for partition, cursor in self._cursors.items()}
+        request: ConsumeRequest = {
+            "offsets": [{"partition_id": partition, "offset": at.offset or 0} for partition, at in positions.items()],
+            "max_poll_records": PAGE_RECORDS,
+            "fetch_max_bytes": PAGE_BYTES,
+        }
+        has_news = bool(self.results) or any(position.offset is None for position in positions.values())
+        call = CALLS.consume_records(self._topic, "-", request, timeout=0 if has_news else WAIT_MS, format="schema")
+        answer = await self._session.request(call._replace(is_write=False, accept=COLUMNS), **_ONE_ROUND)
+        self._compare_topic_id(answer.headers[TOPIC_ID])
+        loss_mark = int(answer.headers.get(LOSS_MARK, 0))
+        if outdated := [partition for partition, cursor in self._cursors.items() if cursor.loss_mark < loss_mark]:
+            await self._check(outdated, loss_mark)
+            # These records may be from before the loss, so the next read gets them again.
+            self.results |= {partition: Page((), cursor) for partition, cursor in self._cursors.items()}
+            return
+        for part in partitions_in(answer):
+            if part.partition_id in self._cursors:
+                self._end(part.partition_id, self._result_of(part))
+
+    def _result_of(self, part: PartitionColumns) -> Result:
+        if part.error_code is not None:
+            return _error_of(part)
+        position, loss_mark = self._cursors[part.partition_id]
+        if records := part.records.records(self._topic, part.partition_id):
+            position = position.after(records[-1])
+        return Page(records, Cursor(position._replace(offset=max(position.offset or 0, part.next_offset)), loss_mark))
+
+    @staticmethod
+    def _result_of_refusal(cursor: Cursor, error: Refused) -> Result:
+        if error.code != OFFSET_OUT_OF_RANGE:
+            return error
+        offset = cursor.position.offset
+        oldest_offset = error.details["earliest_offset"]
+        if offset is None:
+            return Page((), cursor._replace(position=cursor.position._replace(offset=oldest_offset)))
+        if offset < oldest_offset:
+            return LostPosition(f"retention or a trim has deleted offsets {offset} to {oldest_offset - 1} unread")
+        return LostPosition(f"its log ends before the stored offset {offset}")
+
+
+def _entry_of(partition: int, position: Position) -> PartitionPosition:
+    if position.leader_epoch is None:  # the position has no past, so it only learns the epoch
+        return {"partition_id": partition, "offset": 0}
+    entry: PartitionPosition = {
+        "partition_id": partition,
+        "offset": position.offset or 0,
+        "leader_epoch": position.leader_epoch,
+    }
+    if position.last_offset is not None and position.last_timestamp is not None:
+        entry["last_record"] = {"offset": position.last_offset, "timestamp": position.last_timestamp}
+    return entry
+
+
+def _error_of(part: PartitionColumns) -> KraftError:
+    assert part.error_code is not None
+    kind = Unavailable if part.error_code == RETRIABLE else Refused
+    return kind(part.message, part.error_code // 100, {"error_code": part.error_code, "message": part.message})

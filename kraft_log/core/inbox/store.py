@@ -1,0 +1,333 @@
+"""The statements for one inbox's tables.
+
+Invariant (P9): a transaction changes a partition's position or parked records only while it has locked the position's
+row, and it gives that row a new stamp. So an instance that finds the stamp that it knows also knows the whole state.
+"""
+
+# ruff: noqa: S608 - only the names of tables and constants are put into the statements
+
+from __future__ import annotations
+
+import hashlib
+import os
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+
+import msgspec
+
+from kraft_log.core.access.secret import Secret, SecretBytes
+from kraft_log.core.inbox.pages import Position
+from kraft_log.core.inbox.tables import PARKED, POSITIONS
+from kraft_log.records import Record
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from kraft_log.core.databases.database import Execute
+    from kraft_log.core.databases.dialects import Dialect
+
+Status = Literal["retrying", "failed", "blocked"]
+
+RETRY_BYTES_MAX: Final = 2**20
+_POSITION_COLUMNS: Final = ("topic_id", "next_offset", "leader_epoch", "last_offset", "last_timestamp")
+_TRIAL_COLUMNS: Final = ("trial_instance", "trial_offset", "trial_count")
+_ASSIGNMENTS: Final = ", ".join(f"{column} = :{column}" for column in (*_POSITION_COLUMNS, *_TRIAL_COLUMNS))
+_DUE_MS: Final = "{now} + CAST(:delay_ms AS BIGINT)"
+_decode_record: Final = msgspec.msgpack.Decoder(Record).decode
+
+
+class MovedError(Exception):
+    """Someone else has changed the partition's row, or the database has lost commits."""
+
+
+class Trial(NamedTuple):
+    """Records that an instance has begun to run. If the row still names them later, that instance has died."""
+
+    instance: int
+    offset: int
+    records_count: int
+
+
+class PositionRow(NamedTuple):
+    id: int
+    topic: str
+    partition: int
+    stamp: int
+    parked_count: int
+    stop_reason: str | None
+    has_due_records: bool
+    position: Position
+    trial: Trial | None
+
+
+class Verdict(NamedTuple):
+    """What becomes of a record that has failed."""
+
+    failures_count: int
+    delay_s: float | None
+    """The time until its retry, or None if it waits for a person."""
+    error: str
+
+
+class ParkedRow(NamedTuple):
+    number: int
+    failures_count: int
+    record: Record
+
+
+class Change(NamedTuple):
+    """What one transaction stores for a partition, beside the handler's writes."""
+
+    position: Position
+    parks: Sequence[tuple[Record, Verdict | None]] = ()
+    """The records to park. One without a verdict is blocked by an earlier record of its key."""
+    applied: Sequence[ParkedRow] = ()
+    """The first parked records of one key."""
+    failed_again: tuple[ParkedRow, Verdict] | None = None
+    trial: Trial | None = None
+    stop_reason: str | None = None
+
+
+def hash_of(key: bytes | None) -> str | None:
+    return None if key is None else hashlib.blake2b(key, digest_size=16).hexdigest()
+
+
+def new_stamp() -> int:
+    """Return a random number. A counter would come to the same value again after a restore of the database."""
+    return int.from_bytes(os.urandom(8)) >> 1
+
+
+class Store:
+    """Each method that changes rows needs the `Execute` of a transaction."""
+
+    def __init__(self, name: str, dialect: Dialect, prefix: str) -> None:
+        self._name = name
+        self._positions = prefix + POSITIONS.name
+        self._parked = prefix + PARKED.name
+        self._no_wait = " FOR UPDATE NOWAIT" if dialect == "postgresql" else ""
+        self._own_rows = f"SELECT id FROM {self._positions} WHERE inbox = :inbox"
+
+    # ---- for an instance
+
+    def rows(self, execute: Execute) -> list[PositionRow]:
+        found = execute(
+            f"""SELECT id, topic, partition_id, stamp, parked_count, stop_reason,
+                EXISTS (SELECT 1 FROM {self._parked} WHERE position_id = own.id AND due_ms <= {{now}}),
+                {", ".join(_POSITION_COLUMNS)}, {", ".join(_TRIAL_COLUMNS)}
+            FROM {self._positions} AS own WHERE inbox = :inbox ORDER BY topic, partition_id""",
+            {"inbox": self._name},
+        )
+        return list(map(_position_row, found))
+
+    def add_partitions(self, execute: Execute, topic: str, partitions_count: int) -> None:
+        """Give each partition a row. A new topic begins at its oldest records, and an added partition at offset 0."""
+        known = {row.partition: row for row in self.rows(execute) if row.topic == topic}
+        start = Position(known[min(known)].position.topic_id, 0) if known else Position()
+        common = {"inbox": self._name, "topic": topic, "topic_id": start.topic_id, "offset": start.offset}
+        if missing := [partition for partition in range(partitions_count) if partition not in known]:
+            execute(
+                f"""INSERT INTO {self._positions}
+                (inbox, topic, partition_id, stamp, topic_id, next_offset, parked_count)
+                VALUES (:inbox, :topic, :partition, :stamp, :topic_id, :offset, 0) ON CONFLICT DO NOTHING""",
+                [{**common, "partition": partition, "stamp": new_stamp()} for partition in missing],
+            )
+
+    def blocked_keys(self, execute: Execute, row_id: int) -> set[str]:
+        """Return the hashes of the keys that have a parked record."""
+        statement = f"SELECT DISTINCT key_hash FROM {self._parked} WHERE position_id = :id AND key_hash IS NOT NULL"
+        return {key_hash for (key_hash,) in execute(statement, {"id": row_id})}
+
+    def next_due(self, execute: Execute, row_id: int, count: int) -> list[ParkedRow]:
+        """Return the record that has been due for the longest. Unless it has failed, its key's next ones follow."""
+        heads = execute(
+            f"""SELECT number, failures_count, record, key_hash FROM {self._parked}
+            WHERE position_id = :id AND due_ms <= {{now}} ORDER BY due_ms, number LIMIT 1""",
+            {"id": row_id},
+        )
+        rows = heads
+        if heads and not heads[0][1] and (key_hash := heads[0][3]) is not None:
+            of_key = f"FROM {self._parked} WHERE position_id = :id AND key_hash = :key_hash"
+            rows = execute(
+                f"""SELECT number, failures_count, record {of_key} AND number <= (
+                    SELECT max(number) FROM (
+                        SELECT number, sum(size) OVER (ORDER BY number) - size AS earlier_bytes FROM (
+                            SELECT number, length(record) AS size {of_key} ORDER BY number LIMIT :count) AS sizes
+                    ) AS sums WHERE earlier_bytes < :bytes_max)
+                ORDER BY number""",
+                {"id": row_id, "key_hash": key_hash, "count": count, "bytes_max": RETRY_BYTES_MAX},
+            )
+        return [ParkedRow(row[0], row[1], _decode_record(row[2])) for row in rows]
+
+    def lock(self, execute: Execute, row: PositionRow, stamp: int) -> None:
+        """Lock the row and give it this stamp, or raise MovedError. It never waits for a frozen instance's lock."""
+        if not execute(
+            f"""UPDATE {self._positions} SET stamp = :stamp
+            WHERE id = (SELECT id FROM {self._positions} WHERE id = :id{self._no_wait})
+            AND stamp = :former RETURNING 1""",
+            {"id": row.id, "former": row.stamp, "stamp": stamp},
+        ):
+            raise MovedError
+
+    def save(self, execute: Execute, row: PositionRow, stamp: int, change: Change) -> tuple[PositionRow, bool]:
+        """Store a change after `lock`. Return the new row, and whether `change.applied` were the last of their key."""
+        parked_count = row.parked_count + len(change.parks) - len(change.applied)
+        values = {
+            **dict(zip(_POSITION_COLUMNS, change.position, strict=True)),
+            **dict(zip(_TRIAL_COLUMNS, change.trial or (None, None, None), strict=True)),
+        }
+        if not execute(
+            f"""UPDATE {self._positions} SET {_ASSIGNMENTS}, parked_count = :parked_count, stop_reason = :stop_reason
+            WHERE id = :id AND stamp = :stamp RETURNING 1""",
+            {**values, "parked_count": parked_count, "stop_reason": change.stop_reason, "id": row.id, "stamp": stamp},
+        ):
+            raise RuntimeError("the handler has rolled back the inbox's transaction: raise an exception instead")
+        if change.parks:
+            self._park(execute, row.id, change.parks)
+        if change.failed_again is not None:
+            parked, verdict = change.failed_again
+            execute(
+                f"""UPDATE {self._parked} SET status = :status, failures_count = :failures_count, error = :error,
+                due_ms = {_DUE_MS} WHERE number = :number""",
+                {**_columns_of(verdict), "number": parked.number},
+            )
+        is_key_free = bool(change.applied) and self._delete_applied(execute, row.id, change.applied)
+        saved = row._replace(
+            stamp=stamp,
+            position=change.position,
+            parked_count=parked_count,
+            stop_reason=change.stop_reason,
+            trial=change.trial,
+        )
+        return saved, is_key_free
+
+    def _park(self, execute: Execute, row_id: int, parks: Iterable[tuple[Record, Verdict | None]]) -> None:
+        rows: list[Mapping[str, object]] = [
+            {
+                **_columns_of(verdict),
+                "id": os.urandom(8).hex(),
+                "position_id": row_id,
+                "key_hash": hash_of(record.key),
+                "record": SecretBytes(msgspec.msgpack.encode(record)),
+            }
+            for record, verdict in parks
+        ]
+        execute(
+            f"""INSERT INTO {self._parked}
+            (id, position_id, key_hash, record, status, failures_count, parked_ms, due_ms, error)
+            VALUES (:id, :position_id, :key_hash, :record, :status, :failures_count, {{now}}, {_DUE_MS}, :error)""",
+            rows,
+        )
+
+    def _delete_applied(self, execute: Execute, row_id: int, applied: Sequence[ParkedRow]) -> bool:
+        last = applied[-1]
+        if (key_hash := hash_of(last.record.key)) is None:
+            execute(f"DELETE FROM {self._parked} WHERE number = :number", {"number": last.number})
+            return False
+        execute(
+            f"DELETE FROM {self._parked} WHERE position_id = :id AND key_hash = :key_hash AND number <= :number",
+            {"id": row_id, "key_hash": key_hash, "number": last.number},
+        )
+        return not self._unblock_next(execute, row_id, key_hash)
+
+    def _unblock_next(self, execute: Execute, row_id: int, key_hash: str) -> bool:
+        """Make the key's first record due if it is blocked, and return whether it was."""
+        return bool(
+            execute(
+                f"""UPDATE {self._parked} SET status = 'retrying', due_ms = {{now}}
+                WHERE status = 'blocked' AND number = (
+                    SELECT min(number) FROM {self._parked} WHERE position_id = :id AND key_hash = :key_hash)
+                RETURNING 1""",
+                {"id": row_id, "key_hash": key_hash},
+            )
+        )
+
+    # ---- for an operator
+
+    def counts(self, execute: Execute) -> Sequence[tuple[Status, int, int]]:
+        """Return each status of parked records, with their number and the age of the oldest in ms."""
+        return execute(
+            f"""SELECT status, count(*), {{now}} - min(parked_ms) FROM {self._parked}
+            WHERE position_id IN ({self._own_rows}) GROUP BY status""",
+            {"inbox": self._name},
+        )
+
+    def parked(self, execute: Execute, limit: int) -> list[tuple[str, Status, int, str | None, Record]]:
+        """Return the id, status, failures, error and record of the oldest parked records, the blocked ones last."""
+        rows = execute(
+            f"""SELECT id, status, failures_count, error, record FROM {self._parked}
+            WHERE position_id IN ({self._own_rows}) ORDER BY status = 'blocked', number LIMIT :limit""",
+            {"inbox": self._name, "limit": limit},
+        )
+        return [(row[0], row[1], row[2], row[3], _decode_record(row[4])) for row in rows]
+
+    def retry(self, execute: Execute, ids: Sequence[str] | None) -> int:
+        """Give these records, or with None all failed ones, their retries again. Return their number."""
+        start = f"UPDATE {self._parked} SET status = 'retrying', failures_count = 0, due_ms = {{now}}"
+        return len(self._change_parked(execute, f"{start} WHERE status <> 'blocked' AND", ids))
+
+    def drop(self, execute: Execute, ids: Sequence[str] | None) -> int:
+        """Delete these records, or with None all failed ones, and return their number."""
+        dropped = self._change_parked(execute, f"DELETE FROM {self._parked} WHERE", ids)
+        for row_id, key_hash in set(dropped):
+            if key_hash is not None:
+                self._unblock_next(execute, row_id, key_hash)
+        execute(
+            f"""UPDATE {self._positions} AS own SET parked_count = (
+                SELECT count(*) FROM {self._parked} WHERE position_id = own.id)
+            WHERE inbox = :inbox AND parked_count > 0""",
+            {"inbox": self._name},
+        )
+        return len(dropped)
+
+    def _change_parked(self, execute: Execute, start: str, ids: Sequence[str] | None) -> list[tuple[int, str | None]]:
+        locked = execute(
+            f"UPDATE {self._positions} SET stamp = :stamp WHERE inbox = :inbox AND parked_count > 0 RETURNING id",
+            {"inbox": self._name, "stamp": new_stamp()},
+        )
+        if not locked:
+            return []
+        row_ids = ", ".join(str(int(row_id)) for (row_id,) in locked)
+        chosen = "status = 'failed'" if ids is None else "id = :id"
+        statement = f"{start} {chosen} AND position_id IN ({row_ids}) RETURNING position_id, key_hash"
+        selections: list[Mapping[str, object]] = [{}] if ids is None else [{"id": parked_id} for parked_id in ids]
+        return [(row[0], row[1]) for selection in selections for row in execute(statement, selection)]
+
+    def resume(self, execute: Execute, at: str | int, topic: str | None, partition: int | None) -> int:
+        """Let positions continue in the present log, and return their number. Only an offset moves a running one."""
+        offset = {"stored": "next_offset", "oldest": "NULL"}[at] if isinstance(at, str) else ":offset"
+        conditions = "" if isinstance(at, int) else " AND stop_reason IS NOT NULL"
+        conditions += "" if topic is None else " AND topic = :topic"
+        conditions += "" if partition is None else " AND partition_id = :partition"
+        return len(
+            execute(
+                f"""UPDATE {self._positions} SET stamp = :stamp, stop_reason = NULL, topic_id = NULL,
+                next_offset = {offset}, leader_epoch = NULL, last_offset = NULL, last_timestamp = NULL
+                WHERE inbox = :inbox{conditions} RETURNING 1""",
+                {"inbox": self._name, "stamp": new_stamp(), "offset": at, "topic": topic, "partition": partition},
+            )
+        )
+
+    def reset(self, execute: Execute) -> None:
+        """Delete the positions and their parked records. The first statement waits for the running transactions."""
+        deleted = execute(f"DELETE FROM {self._positions} WHERE inbox = :inbox RETURNING id", {"inbox": self._name})
+        if deleted:
+            execute(f"DELETE FROM {self._parked} WHERE position_id = :id", [{"id": row_id} for (row_id,) in deleted])
+
+
+def _position_row(columns: Sequence[Any]) -> PositionRow:
+    row_id, topic, partition, stamp, parked_count, stop_reason, has_due_records, *rest = columns
+    position = Position(*rest[: len(_POSITION_COLUMNS)])
+    trial = Trial(*rest[len(_POSITION_COLUMNS) :]) if rest[-1] else None
+    return PositionRow(
+        row_id, topic, partition, stamp, parked_count, stop_reason, bool(has_due_records), position, trial
+    )
+
+
+def _columns_of(verdict: Verdict | None) -> dict[str, object]:
+    if verdict is None:
+        return {"status": "blocked", "failures_count": 0, "delay_ms": None, "error": None}
+    return {
+        "status": "failed" if verdict.delay_s is None else "retrying",
+        "failures_count": verdict.failures_count,
+        "delay_ms": None if verdict.delay_s is None else round(verdict.delay_s * 1000),
+        "error": Secret(verdict.error),  # it may quote the record
+    }

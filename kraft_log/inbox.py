@@ -1,0 +1,379 @@
+"""An inbox applies each record to your database exactly once, in its key's order. docs/guides/inbox.md explains it.
+
+    inbox = Inbox(engine, "billing")
+
+    @inbox.on("orders", OrderPlaced)
+    def charge(tx: Session, order: OrderPlaced) -> None: ...    # and in a shell: kraft work --inbox app:inbox
+
+It works with SQLAlchemy and Django, on PostgreSQL and SQLite.
+"""
+
+# ruff: noqa: SLF001 - the inbox uses the client's session, which the public API has no need of
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import threading
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
+
+from msgspec import Struct
+
+from kraft_log._durations import in_seconds
+from kraft_log.client import Client
+from kraft_log.core import vitals
+from kraft_log.core.access import redirection
+from kraft_log.core.databases import tables
+from kraft_log.core.databases.access import call_as_main, database_of, link_of, with_blocking
+from kraft_log.core.databases.database import in_thread
+from kraft_log.core.databases.dialects import check_dialect
+from kraft_log.core.databases.places import Place
+from kraft_log.core.hidden_locals import methods_hide_locals
+from kraft_log.core.inbox.attempts import Attempts, Failure, Work
+from kraft_log.core.inbox.handlers import Handler
+from kraft_log.core.inbox.runner import Plan, Runner, why_stopped
+from kraft_log.core.inbox.store import Store
+from kraft_log.core.inbox.tables import POSITIONS, TABLES
+from kraft_log.core.queues.handlers import enable_log
+from kraft_log.core.requests.session import CALLS
+from kraft_log.core.runtimes.blocking_runtime import run
+from kraft_log.core.tracing import unsampled
+from kraft_log.records import Record, to_bytes, to_headers
+from kraft_log.tasks import _default_client
+
+if TYPE_CHECKING:
+    import datetime as dt
+    from collections.abc import Callable, Iterable, Mapping, Sequence
+
+    import sqlalchemy
+
+    from kraft_log.core.databases.database import Execute
+    from kraft_log.core.queues.worker import Stop
+
+__all__ = ["Inbox", "InboxStatus", "ParkedRecord", "add_tables", "tables_sql"]
+
+T = TypeVar("T")
+F = TypeVar("F", bound="Callable[..., object]")
+
+_SECONDS_MAX: Final = 7 * 24 * 3600
+_OFFSET_MAX: Final = 2**63 - 1
+
+
+@methods_hide_locals
+class Inbox:
+    """The handlers of one service, and its positions in one database. Creating it connects to nothing.
+
+    Each method that waits has an async twin, such as `arun` for `run`. An `AsyncEngine` works only with these.
+    Errors of the database are raised as SQLAlchemy or Django raises them.
+    """
+
+    def __init__(
+        self,
+        database: object,
+        name: str,
+        *,
+        retry_delays_s: Sequence[float | dt.timedelta] = (1, 10, 60, 300),
+        time_limit_s: float | dt.timedelta = 30,
+        max_parked: int = 10_000,
+        client: Client | None = None,
+    ) -> None:
+        """`database` is an `Engine` or `AsyncEngine` of SQLAlchemy, or one of Django's, such as `django.db.connection`.
+
+        `name` is the inbox's name in its tables, and that of its consumer group. A record that fails is retried once
+        after each of the `retry_delays_s`. A handler fails if it runs longer than `time_limit_s`. A partition stops
+        while it has `max_parked` parked records. The default `client` is a `Client()` that is created at its first use.
+        """
+        if not name or not isinstance(name, str) or not name.isprintable():
+            raise ValueError(f"an inbox needs a name, such as 'billing', not {name!r}")
+        if client is not None and not isinstance(client, Client):
+            raise TypeError(f"client must be a kraft_log.Client, also for async code, not {type(client).__name__}")
+        if type(max_parked) is not int or max_parked < 1:
+            raise ValueError(f"max_parked must be a whole number from 1, not {max_parked!r}")
+        if isinstance(retry_delays_s, str) or not hasattr(retry_delays_s, "__iter__"):
+            raise TypeError(f"retry_delays_s must be a list such as [1, 10, 60], not {retry_delays_s!r}")
+        delays_s = [_checked_seconds("retry_delays_s", delay, least=0) for delay in retry_delays_s]
+        self._database = database_of(database)
+        self._place = Place(self._database, POSITIONS.name)
+        self._handlers: dict[str, Handler] = {}
+        limit_s = _checked_seconds("time_limit_s", time_limit_s, least=0.01)
+        self._plan = Plan(name, self._handlers, delays_s, limit_s, max_parked)
+        self._given_client = client
+
+    def __repr__(self) -> str:
+        return f"<Inbox {self._plan.name}>"
+
+    def on(self, topic: str, model: Any = Any, *, many: bool = False) -> Callable[[F], F]:
+        """Return a decorator that makes a function the handler of a topic. The function stays as it is.
+
+        The handler gets the transaction and the event: a `Session`, an `AsyncSession` or Django's connection, and the
+        record's value as `record.json(model)` returns it. With `Order | None`, a tombstone is None. With the model
+        `Record`, the event is the record itself. If the handler has a third parameter, that gets the record too.
+
+        With `many`, it gets a list of up to 500 events of one partition, and a list of their records.
+        """
+        if not topic or not isinstance(topic, str):
+            raise TypeError(f"on needs the name of a topic, as in @inbox.on('orders', Order), not {topic!r}")
+
+        def register(function: F) -> F:
+            handler = Handler(function, model, takes_list=many, is_async=self._database.is_async)
+            if topic in self._handlers:
+                raise ValueError(
+                    f"the inbox {self._plan.name} has a handler for {topic} already: give one handler a union of events"
+                )
+            self._handlers[topic] = handler
+            return function
+
+        return register
+
+    def create_tables(self) -> None:
+        """Create the tables of all inboxes unless they exist. With migrations, use `add_tables` or `tables_sql`."""
+        tables.create_missing(TABLES, self._database, self._place.prefix(self._database.read))
+
+    async def acreate_tables(self) -> None:
+        """Do the same as `create_tables`."""
+        await in_thread(self._database, self.create_tables)
+
+    def run(self, *, stop: Stop | None = None) -> int:
+        """Apply the topics' records until `stop` is set, and return their number.
+
+        Any number of instances may run. Each waits out any outage of the database or the cluster.
+        """
+        return self._run(stop or threading.Event(), drain=False).applied_count
+
+    async def arun(self) -> int:
+        """Do the same as `run` until the call is cancelled. It takes a thread of the event loop's default executor.
+
+        Async handlers run on the caller's event loop. A cancelled call finishes its current transaction first.
+        """
+        return await self._run_in_thread(drain=False)
+
+    def drain(self) -> int:
+        """Apply the records that the topics have now and the retries that are due, and return their number. For tests.
+
+        A handler's exception is logged, and its record is parked. The call raises the error of an outage, and
+        RuntimeError if a partition has stopped.
+        """
+        return self._run(threading.Event(), drain=True).applied_count
+
+    async def adrain(self) -> int:
+        """Do the same as `drain`. Async handlers run on the caller's event loop."""
+        return await self._run_in_thread(drain=True)
+
+    def handle(
+        self, topic: str, value: object, *, key: object = None, headers: Mapping[str, object] | None = None
+    ) -> None:
+        """Give a topic's handler one event and commit, without a cluster and without the inbox's tables. For tests.
+
+        The arguments are converted as in `Client.send`, and then decoded as usual. The handler's exception is raised.
+        """
+        if (handler := self._handlers.get(topic)) is None:
+            raise LookupError(f"the inbox {self._plan.name} has no handler for {topic!r}")
+        record = Record(topic, key=to_bytes(key), value=to_bytes(value), all_headers=tuple(to_headers(headers)))
+        with contextlib.closing(Attempts(self._database, self._plan.name, self._plan.time_limit_s)) as attempts:
+            outcome = attempts.run(Work(handler, [record], lambda _: None, lambda *_: None))
+        if isinstance(outcome, Failure):
+            raise outcome.error
+
+    async def ahandle(
+        self, topic: str, value: object, *, key: object = None, headers: Mapping[str, object] | None = None
+    ) -> None:
+        """Do the same as `handle`."""
+        await in_thread(self._database, lambda: self.handle(topic, value, key=key, headers=headers))
+
+    def status(self) -> InboxStatus:
+        """Count the parked records, and list the stopped partitions, for monitoring."""
+        store = self._store()
+        rows = store.counts(self._database.read)
+        counts = {status: count for status, count, _ in rows}
+        reasons = {
+            f"{row.topic}-{row.partition}": why_stopped(row, self._plan.parked_max)
+            for row in store.rows(self._database.read)
+        }
+        return InboxStatus(
+            parked_count=sum(counts.values()),
+            failed_count=counts.get("failed", 0),
+            oldest_age_s=max([0, *(age_ms for _, _, age_ms in rows)]) / 1000,
+            stopped_partitions={name: reason for name, reason in reasons.items() if reason is not None},
+        )
+
+    async def astatus(self) -> InboxStatus:
+        """Do the same as `status`."""
+        return await in_thread(self._database, self.status)
+
+    def parked(self, limit: int = 100) -> list[ParkedRecord]:
+        """Return the oldest parked records. The blocked ones come after all others."""
+        if type(limit) is not int or not 0 <= limit <= _OFFSET_MAX:
+            raise ValueError(f"limit must be a whole number from 0, not {limit!r}")
+        return [ParkedRecord(*row) for row in self._store().parked(self._database.read, limit)]
+
+    async def aparked(self, limit: int = 100) -> list[ParkedRecord]:
+        """Do the same as `parked`."""
+        return await in_thread(self._database, lambda: self.parked(limit))
+
+    def retry(self, records: Literal["failed"] | Iterable[str]) -> int:
+        """Have parked records run again now, with all their retries, and return their number.
+
+        `records` is `"failed"` or a list of ids. A blocked record is left out, because it runs after its key's first.
+        """
+        return self._write(functools.partial(self._store().retry, ids=_chosen(records)))
+
+    async def aretry(self, records: Literal["failed"] | Iterable[str]) -> int:
+        """Do the same as `retry`."""
+        return await in_thread(self._database, lambda: self.retry(records))
+
+    def drop(self, records: Literal["failed"] | Iterable[str]) -> int:
+        """Delete parked records without applying them, and return their number. Their keys' next records then run.
+
+        `records` is `"failed"` or a list of ids.
+        """
+        return self._write(functools.partial(self._store().drop, ids=_chosen(records)))
+
+    async def adrop(self, records: Literal["failed"] | Iterable[str]) -> int:
+        """Do the same as `drop`."""
+        return await in_thread(self._database, lambda: self.drop(records))
+
+    def resume(
+        self, at: Literal["stored", "oldest"] | int, *, topic: str | None = None, partition: int | None = None
+    ) -> int:
+        """Let the partitions continue whose position no longer applies to their log, and return their number.
+
+        `"stored"` keeps each offset, and skips the log's earlier records. `"oldest"` applies every record that the log
+        has, also those that were applied before. An offset needs `topic` and `partition`, and also moves a partition
+        that has not stopped. Parked records stay.
+        """
+        if at not in ("stored", "oldest") and not (type(at) is int and 0 <= at <= _OFFSET_MAX):
+            raise ValueError(f"at must be 'stored', 'oldest' or an offset, not {at!r}")
+        if (isinstance(at, int) and partition is None) or (partition is not None and topic is None):
+            raise ValueError("an offset needs its partition, and a partition needs its topic")
+        return self._write(functools.partial(self._store().resume, at=at, topic=topic, partition=partition))
+
+    async def aresume(
+        self, at: Literal["stored", "oldest"] | int, *, topic: str | None = None, partition: int | None = None
+    ) -> int:
+        """Do the same as `resume`."""
+        return await in_thread(self._database, lambda: self.resume(at, topic=topic, partition=partition))
+
+    def reset(self, tx: object = None) -> None:
+        """Delete the inbox's positions and parked records, so that it applies all records again from the oldest.
+
+        To rebuild a projection, pass the transaction `tx` in which you then empty its tables. Instances may keep
+        running meanwhile.
+        """
+        if tx is None:
+            self._write(self._store().reset)
+            return
+        link = link_of(tx, self._database)
+        Store(self._plan.name, link.dialect, self._place.prefix_for(link)).reset(link.execute)
+
+    async def areset(self, tx: object = None) -> None:
+        """Do the same as `reset`."""
+        await (in_thread(self._database, self.reset) if tx is None else with_blocking(tx, self.reset))
+
+    def _store(self) -> Store:
+        return Store(self._plan.name, self._database.dialect, self._place.prefix(self._database.read))
+
+    def _write(self, work: Callable[[Execute], T]) -> T:
+        return self._database.transact(lambda link: work(link.execute))
+
+    def _run(self, stop: Stop, *, drain: bool, ends_if_stuck: bool = False) -> Runner:
+        self._check_handlers()
+        self._database.prepare_loop()
+        enable_log()
+        session = self._client._parts.lasting_session()
+        runner = Runner(self._plan._replace(handlers=self._handlers.copy()), self._place, session, stop)
+        with vitals.probing(self._figures, lambda: run(session.ask(CALLS.list_clusters()))):
+            runner.run(drain=drain, ends_if_stuck=ends_if_stuck)
+        return runner
+
+    async def _run_in_thread(self, *, drain: bool) -> int:
+        import asyncio  # noqa: PLC0415 - slow to import
+
+        stop = threading.Event()
+        running = asyncio.ensure_future(in_thread(self._database, lambda: self._run(stop, drain=drain)))
+        try:
+            return (await asyncio.shield(running)).applied_count
+        finally:
+            stop.set()
+            with contextlib.suppress(Exception):
+                await running
+
+    def _run_as_main(self, stop: Stop, *, drain: bool, on_stuck: Callable[[], object]) -> None:
+        """Run in the process that `kraft work` has started. `on_stuck` ends that process, to end a handler's thread."""
+
+        def main() -> None:
+            if self._run(stop, drain=drain, ends_if_stuck=not drain).has_stuck_handler and not drain:
+                on_stuck()
+
+        call_as_main(self._database, main)
+
+    def _call_as_main(self, function: Callable[[], T]) -> T:
+        """Call a function that uses this inbox's blocking methods, in the process of `kraft inbox`."""
+        self._database.prepare_loop()
+        return call_as_main(self._database, function)
+
+    def _check_handlers(self) -> None:
+        if not self._handlers:
+            raise TypeError("the inbox has no handlers: its module must import the modules that define them")
+
+    def _figures(self) -> dict[str, float]:
+        with unsampled():
+            status = self.status()
+        return {"inbox_parked_records": status.parked_count, "inbox_oldest_age_seconds": status.oldest_age_s}
+
+    @property
+    def _client(self) -> Client:
+        find = redirection.find_test_servers
+        return self._given_client or _default_client(None if find is None else find())
+
+
+class InboxStatus(Struct, frozen=True, kw_only=True):
+    """What an inbox has left unfinished. Its consumer group shows the records that it has not read yet."""
+
+    parked_count: int
+    """All parked records."""
+    failed_count: int
+    """The parked records that have no retry left, and wait for `retry` or `drop`."""
+    oldest_age_s: float
+    """The seconds since the oldest record was parked, or 0."""
+    stopped_partitions: dict[str, str]
+    """Why each stopped partition reads no further record and what to do, by a name such as `orders-0`."""
+
+
+class ParkedRecord(Struct, frozen=True):
+    """A record that waits in the database."""
+
+    id: str
+    status: Literal["retrying", "failed", "blocked"]
+    """A `failed` record has no retry left. A `blocked` record waits behind an earlier one of its key."""
+    failures_count: int
+    error: str | None
+    """The last error, or None for a record that has not run yet."""
+    record: Record
+
+
+def tables_sql(dialect: Literal["postgresql", "sqlite"]) -> str:
+    """Return the SQL that creates the inbox's tables, for a migration."""
+    return "".join(f"{statement};\n" for statement in tables.create_statements(TABLES, check_dialect(dialect)))
+
+
+def add_tables(metadata: sqlalchemy.MetaData) -> None:
+    """Define the inbox's tables in SQLAlchemy's metadata, so that `create_all` and Alembic create them."""
+    tables.add_to_metadata(TABLES, metadata)
+
+
+def _checked_seconds(name: str, duration: float | dt.timedelta, *, least: float) -> float:
+    seconds = in_seconds(duration)
+    if not isinstance(seconds, int | float) or not least <= seconds <= _SECONDS_MAX:
+        raise ValueError(f"{name} must be from {least:g} to {_SECONDS_MAX} seconds, not {duration!r}")
+    return seconds
+
+
+def _chosen(records: str | Iterable[str]) -> Sequence[str] | None:
+    if records == "failed":
+        return None
+    if isinstance(records, str):
+        raise ValueError(f"records must be 'failed' or a list of ids, such as [{records!r}]")  # noqa: TRY004 - a text can be right
+    ids = list(records)
+    if not all(isinstance(parked_id, str) for parked_id in ids):
+        raise TypeError("the list must have the ids of records, such as [parked.id for parked in inbox.parked()]")
+    return ids
