@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Self, Unpack, cast
 
 from kraft_log._durations import in_seconds
-from kraft_log.core.hidden_locals import hides_locals
+from kraft_log._hidden_locals import hides_locals
 from kraft_log.core.protocol.routes import Routes
 
 if TYPE_CHECKING:

@@ -28,10 +28,10 @@ from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
 from kraft_log._django_modules import declares_tasks
+from kraft_log._hidden_locals import methods_hide_locals
 from kraft_log.client import Client
 from kraft_log.core.access.secret import with_hidden_login
 from kraft_log.core.databases.access import database_of
-from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.outbox.rows import JobQueue, NewRow, row_id_of
 from kraft_log.core.outbox.store import Store
 from kraft_log.core.queues.adoption import FirstJobs

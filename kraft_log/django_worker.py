@@ -27,7 +27,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from kraft_log._django_jobs import call_as_request
 from kraft_log._django_modules import application_modules, declares_tasks
-from kraft_log.core.hidden_locals import hide_locals
+from kraft_log._hidden_locals import hide_locals
 from kraft_log.core.protocol.full_disks import spares_delivery
 from kraft_log.core.queues.handlers import (
     deciding_error,

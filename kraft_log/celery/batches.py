@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from kombu.exceptions import OperationalError
 
+from kraft_log._hidden_locals import methods_hide_locals
 from kraft_log.celery.application import Envelope
-from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.records import Message
 
 HELD_BYTES_MAX: Final = 8 << 20

@@ -14,6 +14,7 @@ from kombu.exceptions import ChannelError, OperationalError
 from kombu.transport import virtual
 from kombu.utils import json
 
+from kraft_log._hidden_locals import methods_hide_locals
 from kraft_log.celery import task_queues
 from kraft_log.celery.application import Application, Envelope, warn_once
 from kraft_log.celery.batches import PublishBatch
@@ -23,7 +24,6 @@ from kraft_log.celery.private_parts import check_channel
 from kraft_log.celery.private_queues import Mailbox, PrivateQueues, has_only_mailboxes
 from kraft_log.celery.settings import Settings
 from kraft_log.celery.share_group import Enlistment
-from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.protocol.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.queues.handlers import ACCEPT, GIVE_BACK, JobOutcome, log
 from kraft_log.core.queues.job_locks import JOBS_MAX, LAST_VERDICTS_S

@@ -13,12 +13,12 @@ from kombu.asynchronous import Hub
 from kombu.transport import virtual
 
 from kraft_log._clock import monotonic
+from kraft_log._hidden_locals import methods_hide_locals
 from kraft_log.celery import worker_hooks
 from kraft_log.celery.application import may_be_worker
 from kraft_log.celery.channel import Channel, ClusterUnavailableError, ProcessState
 from kraft_log.celery.running_worker import pool_of, running_workers
 from kraft_log.celery.settings import DEFAULT_PORT, read_settings
-from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.queues.handlers import enable_log
 from kraft_log.core.queues.worker import WATCH_S
 from kraft_log.core.release import VERSION

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from kraft_log.core.hidden_locals import methods_hide_locals
+from kraft_log._hidden_locals import methods_hide_locals
 from kraft_log.core.producing.writers import to_entry
 from kraft_log.core.runtimes.runtime import Background
 from kraft_log.records import Job, Message, Receipt, check_write_schema

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias
 
 from kraft_log._durations import in_seconds
+from kraft_log._hidden_locals import methods_hide_locals
 from kraft_log._hints import CLIENT_METHODS, lists_keywords, missing_attribute
 from kraft_log.core.access import redirection
 from kraft_log.core.access.addresses import FIRST_HTTP_PORT, Server
@@ -35,7 +36,6 @@ from kraft_log.core.access.saved_text import BYTE_ORDER_MARK
 from kraft_log.core.access.search import LoginSource, choose_login, encrypted_listener, named_servers, read_password
 from kraft_log.core.access.secret import Secret
 from kraft_log.core.access.tokens import TokenFile, checked_token
-from kraft_log.core.hidden_locals import methods_hide_locals
 
 if TYPE_CHECKING:
     import datetime as dt

@@ -25,11 +25,11 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kraft_log._clock import monotonic, present_clock
 from kraft_log._durations import in_seconds
+from kraft_log._hidden_locals import hides_locals
 from kraft_log.core.consuming.held_records import HeldRecords
 from kraft_log.core.consuming.instance import Instance
 from kraft_log.core.consuming.member_notices import Notices
 from kraft_log.core.consuming.runs import records_of
-from kraft_log.core.hidden_locals import hides_locals
 from kraft_log.core.producing.gathering import check_not_gathering, gathering_call
 from kraft_log.core.producing.rows import application_level
 from kraft_log.core.protocol.error_codes import (

@@ -22,11 +22,11 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from kraft_log._clock import monotonic
+from kraft_log._hidden_locals import hides_locals
 from kraft_log.core.consuming.bookmark import LOSS_MARK, Bookmark
 from kraft_log.core.consuming.columns import COLUMNS, PartitionColumns, partition_in, partitions_in
 from kraft_log.core.consuming.read_positions import MAY_BE_RECREATED, NO_END, TOPIC_ID, ReadPositions
 from kraft_log.core.consuming.time_spans import TimeSpans, milliseconds_of
-from kraft_log.core.hidden_locals import hides_locals
 from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.producing.rows import application_level
 from kraft_log.core.protocol.error_codes import OFFSET_OUT_OF_RANGE, RETRIABLE, TOPIC_NOT_FOUND

@@ -13,11 +13,11 @@ from contextvars import Context, copy_context
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, NamedTuple, TypeVar
 
 from kraft_log._clock import monotonic
+from kraft_log._hidden_locals import hide_locals
 from kraft_log.core.databases.errors import sqlstates
 from kraft_log.core.databases.own_connection import OwnConnection
 from kraft_log.core.databases.with_django import DjangoDatabase, DjangoLink
 from kraft_log.core.databases.with_sqlalchemy import SqlalchemyDatabase, SqlalchemyLink, start_on_callers_loop
-from kraft_log.core.hidden_locals import hide_locals
 from kraft_log.core.inbox.transactions import (
     Transaction,
     abandon_on_sqlite,
@@ -187,7 +187,7 @@ class _Attempt(Generic[T]):
         """Return the same as `Attempts.run`, or None after a failure that is past the deadline."""
         self.driver = link.driver
         try:
-            with transaction(self._database, link, self._time_limit_s) as opened:
+            with transaction(self._database, link, self._time_limit_s, self._work.handler.sessionmaker) as opened:
                 self._work.begin(link.execute)
                 with refusing_commits(link, is_async=self._database.is_async):
                     (self._call_with_list if self._work.handler.takes_list else self._call_each)(opened)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from kraft_log._clock import monotonic
-from kraft_log.core.hidden_locals import hide_locals
+from kraft_log._hidden_locals import hide_locals
 from kraft_log.core.queues.handlers import escaped, log
 from kraft_log.core.vitals import note_problem
 from kraft_log.errors import Refused

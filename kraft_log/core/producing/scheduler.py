@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from kraft_log._durations import in_seconds
-from kraft_log.core.hidden_locals import hides_locals
+from kraft_log._hidden_locals import hides_locals
 from kraft_log.core.producing.gathering import gathering
 from kraft_log.core.producing.partition_writer import REQUEST_BYTES_MAX
 from kraft_log.core.producing.rows import application_level

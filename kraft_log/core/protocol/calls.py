@@ -21,7 +21,7 @@ from typing import (
 )
 from urllib.parse import quote, urlencode
 
-from kraft_log.core.hidden_locals import hides_locals
+from kraft_log._hidden_locals import hides_locals
 
 if TYPE_CHECKING:
     import datetime as dt

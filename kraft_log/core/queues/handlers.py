@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, Literal, Protocol
 from msgspec import Struct
 
 from kraft_log._durations import in_seconds
-from kraft_log.core.hidden_locals import hide_locals
+from kraft_log._hidden_locals import hide_locals
 from kraft_log.core.protocol.full_disks import spares_delivery
 from kraft_log.core.queues.job_scope import JobScope, open_scope, present_scope
 from kraft_log.errors import Reject, Retry

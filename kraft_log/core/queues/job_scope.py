@@ -15,7 +15,7 @@ from contextvars import Context, ContextVar, copy_context
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
-from kraft_log.core.hidden_locals import hide_locals
+from kraft_log._hidden_locals import hide_locals
 from kraft_log.core.queues.sentry_stacks import hide_running_frames
 from kraft_log.core.queues.task_labels import task_and_id
 from kraft_log.core.release import VERSION

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from kraft_log.core.hidden_locals import Owner, owner_of
+from kraft_log._hidden_locals import Owner, owner_of
 
 
 def hide_running_frames(event: dict[str, Any], _hint: object) -> dict[str, Any]:

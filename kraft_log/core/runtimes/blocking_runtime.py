@@ -20,8 +20,8 @@ import weakref
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kraft_log._clock import monotonic_with_sleep
+from kraft_log._hidden_locals import hide_locals
 from kraft_log._mutex import check_not_held, new_mutex, start_safely
-from kraft_log.core.hidden_locals import hide_locals
 from kraft_log.core.protocol.retries import WAIT_S_MIN, NoAnswerError
 from kraft_log.core.runtimes.background_logs import check_not_reporting, enter_background, leave_background
 from kraft_log.core.runtimes.blocking_connection import Connection
