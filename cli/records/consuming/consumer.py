@@ -5,8 +5,8 @@ If such a fetch fails, the error is ignored, because the next poll meets and rep
 
 Invariants: only records within the range are returned. A position moves only past records that were returned, or past
 records that the cluster has deleted or lost, which is reported. The consumer does not store its positions.
-They belong to the topic's id, and never apply to a recreated topic (S17). A consumer of all partitions whose range has
-no end also reads the partitions that are added later, from their start.
+They belong to the topic's id, and never apply to a recreated topic or beyond a log loss (S17). A consumer of all
+partitions whose range has no end also reads the partitions that are added later, from their start.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from cli.records.consuming.skipped_records import SkippedRecords
 from cli.records.outputs.record_format import ConsumedRecords, parse_records
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.offsets import START, Span
+from kraft_log.core.consuming.bookmark import LOSS_MARK, Bookmark
 from kraft_log.core.consuming.columns import COLUMNS, PartitionColumns, partition_in, partitions_in
 from kraft_log.core.consuming.read_positions import MAY_BE_RECREATED, NO_END, TOPIC_ID, ReadPositions
 from kraft_log.core.consuming.time_spans import TimeSpans
 from kraft_log.core.links.sizes import TransferSize
-from kraft_log.core.protocol.error_codes import DAMAGED
+from kraft_log.core.protocol.error_codes import DAMAGED, OTHER_HISTORY
 from kraft_log.core.requests.session import CALLS
-from kraft_log.errors import Refused
 
 if TYPE_CHECKING:
     from cli.records.consuming.decoded_records import DecodedRecords
@@ -70,6 +70,10 @@ class RecreatedFailure(Failure):
 
     def __init__(self, topic: str) -> None:
         super().__init__(f"topic {topic} was deleted and recreated before all records of the range were read")
+
+
+class _LogLossError(Exception):
+    """A response shows a log loss that is new to the consumer. The exception's argument is the topic's loss mark."""
 
 
 class Extent(NamedTuple):
@@ -135,6 +139,8 @@ class TopicConsumer:
         self._span = span
         self._positions = ReadPositions(_time_spans(topic, span))
         self._positions.topic_id = self._api.get_topic(topic).get("topic_id")
+        self._bookmark = Bookmark()
+        self._bookmark.offsets = self._positions.offsets
         self.outside: dict[int, str] = {}  # partitions without records in the span, and why
         self.extents: dict[int, Extent] = {}  # for each partition whose leader has reported its offsets
         self._has_read: set[int] = set()  # partitions that have returned records
@@ -206,6 +212,31 @@ class TopicConsumer:
                 raise
             notice(f"kraft: topic {self.topic} was deleted and recreated; reading the new topic from its start")
             self._begin(Span(START))
+        except _LogLossError as loss:
+            self._check_positions(loss.args[0], notice)
+
+    def _check_answer(self, answer: Answer) -> None:
+        self._check_topic_id(answer.headers.get(TOPIC_ID))
+        if (loss_mark := int(answer.headers.get(LOSS_MARK, 0))) > self._bookmark.loss_mark:
+            raise _LogLossError(loss_mark)
+
+    def _check_positions(self, loss_mark: int, notice: Notice) -> None:
+        """Have a node check the positions. One that lies beyond a loss moves back, unless the range has an end."""
+        call = CALLS.check_position(self.topic, self._bookmark.check_request(loss_mark))
+        try:
+            self._bookmark.on_checked(self._client.ask(call._replace(is_write=False), patient=True))
+        except RequestFailure as failure:
+            if failure.error_code != OTHER_HISTORY:
+                raise
+            partition = failure.document["partition_id"]
+            first_lost = failure.document["next_offset"]
+            loss = f"{self.topic} partition {partition} has lost its records from offset {first_lost} on"
+            if self._span.until is not None:
+                raise Failure(f"{loss} while it was read: run this again") from None
+            notice(f"kraft: {loss}, and new records get these offsets; continuing at {first_lost}")
+            start = self._positions.wanted[partition].start
+            has_begun = self._positions.offsets[partition] >= start
+            self._positions.begin(partition, first_lost, range(first_lost if has_begun else start, NO_END))
 
     def _check_topic_id(self, topic_id: str | None) -> None:
         if not self._positions.is_of_topic(topic_id):
@@ -309,7 +340,7 @@ class TopicConsumer:
         del self._readable_ends[partition]
         if answer is None:
             return
-        self._check_topic_id(answer.headers.get(TOPIC_ID))
+        self._check_answer(answer)
         self._fetch_size.note(len(answer.body), answer.download_s)
         part = partition_in(answer)
         self._note_end(partition, part.high_watermark, part.last_stable_offset)
@@ -368,14 +399,10 @@ class TopicConsumer:
             if retry and not is_handled:
                 raise
             return []
-        self._check_topic_id(answer.headers.get(TOPIC_ID))
+        self._check_answer(answer)
         self._fetch_size.note(len(answer.body), answer.download_s)
         pulled: list[ConsumedRecords] = []
-        try:
-            parts = partitions_in(answer)
-        except Refused as refused:
-            raise Failure(str(refused)) from None
-        for part in parts:
+        for part in partitions_in(answer):
             if part.error_code is None:
                 pulled.append(self._take(self._parse(self.topic, part.partition_id, part.records), part.next_offset))
                 self._note_end(part.partition_id, part.high_watermark, part.last_stable_offset)
@@ -423,6 +450,7 @@ class TopicConsumer:
             # If `start` is deleted, the first poll is refused, and `_skip_deleted` tells the user.
             position = min(start, bounds[1])
             self._positions.begin(partition, position, wanted)
+            self._bookmark.note_epoch(partition, entry["leader_epoch"])
             self.extents[partition] = Extent(
                 start=position,
                 end=wanted.stop,

@@ -73,6 +73,10 @@ class Bookmark:
         listed = ",".join(":".join(map(str, entry)) for entry in entries)
         return f"{self.topic_id}/{'all' if self.covers_all else 'some'}/{listed}."
 
+    def note_epoch(self, partition: int, leader_epoch: int) -> None:
+        """Note in which leader epoch the partition's first offset was found. Earlier losses do not concern it."""
+        self._leader_epochs[partition] = leader_epoch
+
     def add(self, partition: int, records: Sequence[Record], next_offset: int) -> None:
         """Note the next records of the page, which may be none."""
         self._runs.append(_Run(partition, records, next_offset))

@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 from pathlib import Path
+from subprocess import PIPE
 
 import pytest
 from hypothesis import given, settings
@@ -14,6 +15,7 @@ from kraft_log.core.consuming.bookmark import Bookmark
 from metadata.requests import CreateTopicRequest, ElectLeadersRequest
 from tests.broker.nodes import leader_on, ready, send
 from tests.clusters import RealCluster
+from tests.faults.harness.cluster import KRAFT
 from tests.python.harness.both_clients import take, values
 from tests.waiting import until
 
@@ -129,7 +131,7 @@ async def test_a_position_is_refused_after_a_start_from_an_old_copy_but_not_afte
             await write_and_read(orders, position)
 
 
-@pytest.mark.long
+@pytest.mark.regression
 async def test_an_unclean_election_ends_only_the_reads_beyond_its_loss(tmp_path: Path):
     quick = ("broker.session.timeout.ms=2500", "replica.lag.time.max.ms=2500", "min.insync.replicas=1")
     async with RealCluster(tmp_path, 3, quick, http=HttpSettings()) as cluster, AsyncClient(cluster.url("")) as kraft:
@@ -153,11 +155,17 @@ async def test_an_unclean_election_ends_only_the_reads_beyond_its_loss(tmp_path:
         _, beyond = await read("latest")  # it names no last record, so only its epoch can tell
         follower = kraft.read("t", follow=True)
         assert [(await anext(follower)).text for _ in range(2)] == ["kept", "lost"]
+        command = [KRAFT, "-b", cluster.url(""), "consume", "t", "--from-beginning", "--timeout", "60", "-n", "5"]
+        printing = await asyncio.create_subprocess_exec(*command, stdout=PIPE, stderr=PIPE)
+        assert [await printing.stdout.readline() for _ in range(2)] == [b"kept\n", b"lost\n"]
         await cluster.members[2].stop()
         await ready((await cluster.start_node(3)).node)
         await until(lambda: node.image.brokers[2].fenced and node.image.topic("t").partitions[0].leader == -1)
         await node.admin(ElectLeadersRequest(election="UNCLEAN"), timeout_s=30)
         await append(3, "new 1", "new 2", "new 3")
+        printed, notices = await printing.communicate()
+        assert printed.decode().splitlines() == ["new 1", "new 2", "new 3"]
+        assert b"has lost its records from offset 1 on" in notices
         with pytest.raises(Refused, match="has lost its records from offset 1 on"):
             await read(beyond)
         with pytest.raises(Refused, match="has lost its records from offset 1 on"):
