@@ -47,6 +47,7 @@ REGRESSION_PATHS: Final = ("tests/cli/jobs/", "tests/schedules/test_deduplicatio
 DEFAULT_SUITE: Final = "features"
 SELECTIONS: Final = {
     **{suite: (suite,) for suite in REGRESSION_SUITES + NAMED_SUITES},
+    "paths": ("fast", "ci"),  # the default of scripts/test if it gets a path
     "long": REGRESSION_SUITES,
     "sample": (),
     "all": REGRESSION_SUITES + NAMED_SUITES,

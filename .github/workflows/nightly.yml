@@ -49,7 +49,7 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.11"
-      - run: scripts/test tests/celery # creates .venv
+      - run: scripts/test --suite fast tests/celery # creates .venv
       - run: .venv/bin/python -m pip install --upgrade celery kombu billiard
       - run: scripts/test --suite all tests/celery
 

@@ -1,4 +1,4 @@
-"""Writes the suite's counts into the manual and the README. `scripts/check --fix` runs it.
+"""Writes the suite's counts into the manual. `scripts/check --fix` runs it.
 
 The counts come from inventory.txt and expected_failures.txt, and a run of the suite fails unless both are true.
 """
@@ -12,7 +12,6 @@ from tests.apache_kafka.inventory import read_inventory
 
 PROJECT = Path(__file__).parents[2]
 PAGE = PROJECT / "docs" / "reference" / "kafka-compatibility.md"
-README = PROJECT / "README.md"
 PASSES = "passes"
 TOTAL = r"[\d,]+ pass, [\d,]+ fail and [\d,]+ do not apply"
 
@@ -49,7 +48,7 @@ def filled_pages() -> dict[Path, str]:
         for name, outcomes in sorted(classes.items())
     )
     page = replace_once(page, r"(\| class \| pass .*\n.*\n)(?:.+\n)*", rf"\1{rows}")
-    return {PAGE: page, README: replace_once(README.read_text(), TOTAL, sentence)}
+    return {PAGE: page}
 
 
 if __name__ == "__main__":
