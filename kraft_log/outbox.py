@@ -25,6 +25,7 @@ from msgspec import Struct, json, structs
 
 from kraft_log._clock import monotonic
 from kraft_log._durations import in_seconds
+from kraft_log._hidden_locals import methods_hide_locals
 from kraft_log.client import Client
 from kraft_log.core import vitals
 from kraft_log.core.access import redirection
@@ -33,12 +34,11 @@ from kraft_log.core.databases.access import call_as_main, database_of, link_of, 
 from kraft_log.core.databases.database import Access, Joined, Link, in_thread
 from kraft_log.core.databases.dialects import check_dialect
 from kraft_log.core.databases.own_connection import call_apart
-from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.outbox.eager_jobs import eager_status
 from kraft_log.core.outbox.inspection import missing_names, unread_tables
 from kraft_log.core.outbox.relay import Relay
 from kraft_log.core.outbox.rows import NewRow, Schema, row_id_of
-from kraft_log.core.outbox.store import Failure, Found, Store
+from kraft_log.core.outbox.store import Failure, Fate, Found, Store
 from kraft_log.core.outbox.tables import TABLES
 from kraft_log.core.queues.handlers import enable_log
 from kraft_log.core.requests.session import CALLS
@@ -60,7 +60,7 @@ __all__ = ["FailedRow", "Outbox", "OutboxStatus", "WaitingRow", "add_tables", "t
 T = TypeVar("T")
 
 _POLL_S: Final = 0.02
-_STATES: Final = {
+_STATES: Final[dict[Fate, JobStatus]] = {
     "delayed": JobStatus("scheduled"),
     "waiting": JobStatus("waiting", 0, note="it waits for the outbox's relay"),
     "claimed": JobStatus("waiting", 0, note="the outbox's relay is sending it"),
@@ -76,7 +76,7 @@ _STATES: Final = {
     ),
 }
 """The state of a job that the relay has not sent, by its `Found.status`."""
-_CANCEL_OUTCOMES: Final[dict[str, CancelOutcome]] = {
+_CANCEL_OUTCOMES: Final[dict[Fate, CancelOutcome]] = {
     "in_doubt": "unknown",
     "removed": "cancelled",
     "dropped": "discarded",

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import Final, Literal
 
 from kraft_log.core.databases.access import wait_in_blocking, with_blocking
 from kraft_log.core.databases.after_commit import call_after_commit
@@ -30,7 +30,7 @@ async def await_after_commit(tx: object, topic: str, run: Callable[[], Awaitable
     return await with_blocking(tx, lambda inner: run_after_commit(inner, topic, lambda: wait_in_blocking(inner, run)))
 
 
-def eager_status(row_id: str) -> str | None:
+def eager_status(row_id: str) -> Literal["eager", "missing"] | None:
     """Return the `Found.status` of an eager job, or None if the id is that of a row."""
     if not row_id.startswith(_ID_PREFIX):
         return None

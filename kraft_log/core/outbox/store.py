@@ -37,6 +37,10 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Failure = Literal["refused", "in_doubt"]
+RowStatus = Literal["delayed", "waiting", "claimed", "blocked"] | Failure
+"""The column `status` of a row."""
+Fate = RowStatus | Literal["sent", "removed", "dropped", "eager", "missing"]
+"""A row's status, or why the table does not have the row."""
 
 ROWS_MAX: Final = 1000
 """The most rows in a batch. An atomic batch may have so many partitions."""
@@ -166,9 +170,9 @@ class SchemaReview(NamedTuple):
 
 
 class Found(NamedTuple):
-    """What has become of a row. The status is that of its table, `sent`, `removed`, `dropped`, `eager` or `missing`."""
+    """What has become of a row."""
 
-    status: str
+    status: Fate
     error: str | None = None
     queue: str | None = None
     ref: str | None = None
@@ -484,7 +488,7 @@ class Store:
         """Remove the failed rows with this status or these ids, and count them."""
         return self._change(lambda change: sum(change.remove(*some, is_drop=True) for some in _conditions(chosen)))
 
-    def counts(self) -> Sequence[tuple[str, int, int]]:
+    def counts(self) -> Sequence[tuple[RowStatus, int, int]]:
         """Return each status with its number of rows and the ms since its oldest row was due."""
         return self._read(f"SELECT {_STATUS}, count(*), {{now}} - min(due_ms) FROM {{schema}}kraft_outbox GROUP BY 1")
 
