@@ -8,7 +8,7 @@ from broker.controller.producer_ids import ProducerIds
 from broker.groups.all_offsets import ListAllOffsets, list_coordinated_offsets
 from broker.groups.expiry_watch import ExpiryWatch
 from broker.groups.host import GroupHost
-from broker.groups.lag.watch import StandstillWatch
+from broker.groups.lag.watch import LagWatch
 from broker.groups.leaves import Leaves
 from broker.groups.log_loss_watch import LogLossWatch
 from broker.groups.missing_offset_watch import MissingOffsetWatch
@@ -44,9 +44,9 @@ class Coordinators:
         self.leaves = Leaves(node, self.groups, self.calls)
         self.log_loss_watch = LogLossWatch(node, self.groups, self.calls)
         self.start_announcer = StartAnnouncer(node, self.calls)
-        self.standstill_watch = StandstillWatch(node, self.groups, self.calls)
-        self.overtaken_groups = OvertakenGroups(node, self.groups, self.calls, self.standstill_watch.has_left)
-        self.missing_offset_watch = MissingOffsetWatch(node, self.groups, self.standstill_watch.unread_records)
+        self.lag_watch = LagWatch(node, self.groups, self.calls)
+        self.overtaken_groups = OvertakenGroups(node, self.groups, self.calls, self.lag_watch.has_left)
+        self.missing_offset_watch = MissingOffsetWatch(node, self.groups, self.lag_watch.unread_records)
         self.transactions = TransactionHost(node, node.config.transactions, self.calls, self.producer_ids)
         self.participant = Participant(node, self.transactions, self.groups, self.calls)
         self.transaction_search = TransactionSearch(node, self.transactions, self.calls, authorizer)

@@ -39,6 +39,14 @@ class ForeignMetadataError(UnreadableStateError):
         )
 
 
+class RegistryRefusalError(RefusedError):
+    """The schema registry has refused a call between brokers. `registry_code` is the registry's own error code."""
+
+    def __init__(self, registry_code: int, message: str) -> None:
+        super().__init__(ErrorCode.POLICY_VIOLATION, message)
+        self.registry_code = registry_code
+
+
 class ExpectedOffsetError(RefusedError):
     """The log end offset of a conditional append was not the expected one; nothing was written."""
 

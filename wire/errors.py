@@ -168,9 +168,13 @@ class InvalidRecordsError(RefusedError):
     """A write was refused because some of its records are invalid (KIP-467). None of its records was written.
 
     `records` lists the invalid records in the order of their indexes, because librdkafka expects that order.
+    `unquoted` is the same list without the parts of the messages that quote a record, if there are such parts.
     """
 
-    def __init__(self, code: ErrorCode, message: str, records: Sequence[InvalidRecord]) -> None:
+    def __init__(
+        self, code: ErrorCode, message: str, records: Sequence[InvalidRecord], unquoted: Sequence[InvalidRecord] = ()
+    ) -> None:
         super().__init__(code, message)
         assert records, "no invalid records given"
         self.records = records
+        self.unquoted = unquoted or records

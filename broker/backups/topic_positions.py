@@ -12,7 +12,6 @@ from broker.access.changes import Fields, old_fields
 from broker.calls.broker_calls import BrokerCalls
 from broker.errors import OutcomeUnknownError
 from broker.groups.all_offsets import collect_all_offsets
-from metadata import features
 from metadata.image import Image
 from metadata.requests import DeleteTopicRequest
 from wire.errors import RefusedError
@@ -25,7 +24,7 @@ async def position_fields(request: DeleteTopicRequest, image: Image, calls: Brok
     `positions` has as many groups as fit, and is None if they are unknown.
     """
     topic = image.topics.get(request.topic_id) if request.topic_id else image.topic(request.name or "")
-    if topic is None or image.cluster_metadata_version < features.DELETED_POSITIONS:
+    if topic is None:
         return {}
     fields: Fields = {"topic_id": uuid_to_text(topic.topic_id), "positions": None}
     try:

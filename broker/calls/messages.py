@@ -9,7 +9,7 @@ from typing import Any, Final, Generic, TypeVar, get_args
 
 from msgspec import Raw, Struct, msgpack
 
-from broker.errors import OutcomeUnknownError
+from broker.errors import OutcomeUnknownError, RegistryRefusalError
 from wire.errors import ErrorCode, RefusedError
 from wire.frames import LENGTH_BYTES
 
@@ -49,6 +49,7 @@ class Failure(Struct, frozen=True, array_like=True):
     code: int
     message: str
     is_outcome_unknown: bool
+    registry_code: int | None = None
 
 
 class Reply(Struct, frozen=True, array_like=True):
@@ -76,12 +77,15 @@ def _answer_decoder(call_type: Any) -> msgpack.Decoder[Any]:
 
 
 def failure_of(error: RefusedError | OutcomeUnknownError) -> Failure:
-    return Failure(error.code, error.message, isinstance(error, OutcomeUnknownError))
+    registry_code = error.registry_code if isinstance(error, RegistryRefusalError) else None
+    return Failure(error.code, error.message, isinstance(error, OutcomeUnknownError), registry_code)
 
 
 def answer_in(reply: Reply, call: BrokerCall[Answer]) -> Answer:
     """Return the answer to the call, or raise its error."""
     if (failure := reply.failure) is not None:
+        if failure.registry_code is not None:
+            raise RegistryRefusalError(failure.registry_code, failure.message)
         kind = OutcomeUnknownError if failure.is_outcome_unknown else RefusedError
         raise kind(ErrorCode(failure.code), failure.message)
     answer: Answer = _answer_decoder(type(call)).decode(reply.answer)

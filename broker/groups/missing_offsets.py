@@ -19,7 +19,6 @@ from typing import Final, NamedTuple
 
 from broker.groups.group import CONSUMER, Group, GroupState
 from broker.groups.offsets import CommittedOffset, GroupOffsets, TopicPartition
-from metadata import features
 from metadata.image import Image, Topic
 from metadata.topic_configs import MIRROR_SOURCE
 
@@ -41,7 +40,7 @@ class EmptyPartition(NamedTuple):
 
 def open_topic(group: Group, name: str, image: Image) -> Topic | None:
     """Return the topic if missing offsets may be stored in it. A mirror or a restore brings its own offsets."""
-    if image.cluster_metadata_version < features.MISSING_OFFSETS or group.state is GroupState.DEAD:
+    if group.state is GroupState.DEAD:
         return None
     topic = image.topic(name)
     if topic is None or MIRROR_SOURCE in topic.configs or name not in group.offsets.by_topic:

@@ -219,7 +219,8 @@ class OvertakenGroups:
             with suppress(RefusedError):
                 topic = self._topic_in_use(group_id, topic_id)
             if topic is not None:
-                notices.append(Finding(Condition.GROUP_OVERTAKEN, _notice_text(group_id, topic.name, tally.count)))
+                text = _notice_text(group_id, topic.name, tally.count)
+                notices.append(Finding(Condition.GROUP_OVERTAKEN, text, group_id))
         return notices
 
     def _topic_in_use(self, group_id: str, topic_id: UUID) -> Topic | None:

@@ -39,7 +39,7 @@ def access_notices(image: Image) -> Iterator[Finding]:
     for name, text in access_differences(files).items():
         result = _result(name, files, image)
         problem = f"{text}, and {result}" if result else text
-        yield Finding(Condition.ACCESS_SETTINGS_DIFFER, f"{problem}: {MAKE_EQUAL}")
+        yield Finding(Condition.ACCESS_SETTINGS_DIFFER, f"{problem}: {MAKE_EQUAL}", name)
     all_have_stated = bool(files) and all(
         broker.fenced or broker.broker_id in files for broker in image.brokers.values()
     )

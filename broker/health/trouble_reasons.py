@@ -87,7 +87,7 @@ def worded_findings(troubles: ClusterTroubles, view: NodeView) -> list[Finding]:
     A condition that only a newer release knows is left out. The node that has it still shows it.
     """
     others = (
-        Finding(CONDITIONS[reported.condition], reported.text)
+        Finding(CONDITIONS[reported.condition], reported.text, reported.subject or None)
         for reported in troubles.findings or ()
         if reported.broker_id != view.node_id and reported.condition in CONDITIONS
     )
@@ -231,6 +231,7 @@ def moved_group_notices(troubles: ClusterTroubles) -> list[Finding]:
             f"{moved.partition}{', and in other partitions too' if moved.has_more else ''}: the log has lost its "
             f"records from offset {moved.to_offset} on. New records reuse those offsets, and the group would "
             "otherwise skip them",
+            moved.group_id,
         )
         for moved in troubles.moved_groups or ()
     ]

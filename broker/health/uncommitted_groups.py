@@ -38,7 +38,8 @@ class UncommittedGroups:
         self._cases = {name: case for name, case in self._cases.items() if now_ms - case.ended_ms < NOTICE_MS}
         if not self._cases:
             return []
-        names = ", ".join(map(_quoted, self._ranked()[:NAMED_MAX]))
+        ranked = self._ranked()
+        names = ", ".join(map(_quoted, ranked[:NAMED_MAX]))
         groups = f"group {names}" if len(self._cases) == 1 else f"the groups {names}"
         others = " and others" if len(self._cases) > NAMED_MAX else ""
         text = (
@@ -46,7 +47,7 @@ class UncommittedGroups:
             "miss or reread records: set http.proxy.dialect on all nodes to the REST proxy that they were written for, "
             "or create them with auto.commit.enable. This notice ends after a day"
         )
-        return [Finding(Condition.GROUP_NOT_COMMITTED, text)]
+        return [Finding(Condition.GROUP_NOT_COMMITTED, text, ranked[0])]
 
     def _ranked(self) -> list[str]:
         return sorted(self._cases, key=self._cases.__getitem__, reverse=True)

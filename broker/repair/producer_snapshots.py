@@ -17,7 +17,6 @@ from broker.node_context import NodeContext
 from broker.replication.replica import Replica
 from broker.steps import Pace
 from logstore.copied_producers import adopt_producers, lacks_producers, producers_before
-from metadata import features
 from metadata.delta import Delta
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
@@ -58,7 +57,7 @@ class ProducerSnapshots:
         log = replica.log
         key = replica.key
         is_answered = self._answered.get(key) == (replica, log.generation, leader_id)
-        if is_answered or not self._may_ask(replica) or not lacks_producers(log):
+        if is_answered or not lacks_producers(log):
             return True
         asked = self._asking.get(key)
         if asked is None or asked[0] != leader_id or asked[1].done():
@@ -69,13 +68,6 @@ class ProducerSnapshots:
                 self._node.tasks.start(self._ask(replica, leader_id), "request for producers"),
             )
         return False
-
-    def _may_ask(self, replica: Replica) -> bool:
-        """Whether every leader responds. Older nodes do so only for records that are in the store."""
-        if self._node.image.cluster_metadata_version >= features.COPIED_PRODUCERS:
-            return True
-        log = replica.log
-        return log.config.is_tiered and replica.store.uploaded(log).start_offset < log.log_start_offset
 
     def on_image_change(self, _image: Image, delta: Delta) -> None:
         """Forget the replicas that are gone."""

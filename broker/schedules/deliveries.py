@@ -53,6 +53,7 @@ from broker.schedules.timetable import WHOLE_TOPIC, Cause
 from broker.schedules.timing import Occurrence, occurrence
 from broker.steps import Pace
 from kraft_log.core.partitioner import partition_for_key
+from metadata import features
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
 from metadata.topic_configs import MIRROR_SOURCE
@@ -365,9 +366,9 @@ class Deliveries:
             await self._postpone(topic_id, failed, failure)
         # The valid records of a refused batch stay due, so the next round writes them without the invalid ones.
         pace = Pace()
+        may_quote_records = self._node.image.cluster_metadata_version < features.CODED_REFUSALS
         for index, message in invalid:
-            # The rest of such a message may quote the record, which not every reader of the reason may see.
-            reason = message.partition(": ")[0]
+            reason = message.partition(": ")[0] if may_quote_records else message
             self._postpone_one(topic_id, some.due[index].digest, reason, Cause.RECORD)
             await pace.pause_if_due()
 

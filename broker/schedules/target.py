@@ -17,11 +17,10 @@ from broker.schedules.calls import ANSWER_S, AppendDueRecords, IssueTicket, Revo
 from broker.schedules.record_checks import naming_too_large
 from broker.schemas.client import SchemaClient
 from broker.schemas.validation import check_at_leader
-from broker.write_refusals import refused_records
 from logstore.append_rules import CheckedBatches, check_append
 from logstore.last_space import Rank
 from logstore.log_answers import DamagedRangeError
-from wire.errors import ErrorCode, InvalidRecord, RefusedError
+from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError, RefusedError
 from wire.record_batch import iterate_batches
 
 if TYPE_CHECKING:
@@ -101,8 +100,8 @@ class Target:
         # Nothing is awaited from here until the batch is in the log, so no revocation can come in between.
         if not self._take(replica, call.ticket):
             raise _not_leader(replica)
-        if records := refused_records(checked.fault):
-            return list(records)
+        if isinstance(checked.fault, InvalidRecordsError):
+            return list(checked.fault.unquoted)  # not every reader of a schedule's obstacle may see its record
         if checked.fault is not None:
             raise checked.fault
         appended = await replica.append(

@@ -10,6 +10,8 @@ from typing import Final, Literal, TypeAlias
 from msgspec import UNSET, Struct, UnsetType
 
 from broker.calls.messages import BrokerCall
+from broker.errors import RegistryRefusalError
+from metadata import features
 from schemas.copies import RegistryPart
 from schemas.errors import Code, RegistryError
 from schemas.model import Definition, Level, Mode, SchemaSource, StoredSchema, StoredVersion, SubjectSettings
@@ -223,16 +225,16 @@ ADDING_CALLS: Final = (RegisterSchema, SetSubjectLevel, SetSubjectNormalize, Set
 
 
 @contextmanager
-def refusals_as_sent() -> Iterator[None]:
+def refusals_as_sent(metadata_version: int) -> Iterator[None]:
     """Turn a RegistryError into a RefusedError, which can be sent to another broker.
 
-    A reply has no field for the registry's own error code, and nodes of earlier releases would refuse a new field. So
-    the error travels as a POLICY_VIOLATION whose message begins with that code. Only this function and
-    `refusals_as_received`, which turns the error back, know this format.
+    Below `CODED_REFUSALS`, the registry's code begins the message, because the receiver may not know its field.
     """
     try:
         yield
     except RegistryError as error:
+        if metadata_version >= features.CODED_REFUSALS:
+            raise RegistryRefusalError(error.code.value, error.message) from None
         raise RefusedError(ErrorCode.POLICY_VIOLATION, f"{error.code.value} {error.message}") from None
 
 
@@ -241,6 +243,8 @@ def refusals_as_received() -> Iterator[None]:
     """Raise the RegistryError that the coordinator has sent through `refusals_as_sent`."""
     try:
         yield
+    except RegistryRefusalError as refused:
+        raise RegistryError(Code(refused.registry_code), refused.message) from None
     except RefusedError as refused:
         if refused.code is not ErrorCode.POLICY_VIOLATION:
             raise

@@ -150,7 +150,7 @@ async def _validate(client: SchemaClient, validation: Validation, checked: Check
         records = await in_thread(partial(_records_in, checked.batches), is_batch_check=True)
     except RefusedError as unreadable:
         return CheckedBatches(checked.batches, unreadable)
-    problems: dict[int, str] = {}
+    problems: dict[int, _Problem] = {}
     try:
         for is_key in validation.parts:
             if not validation.checks_payloads:
@@ -165,22 +165,29 @@ async def _validate(client: SchemaClient, validation: Validation, checked: Check
     if not problems:
         return checked
     client.counts["invalid_records"] += len(problems)
-    invalid = [InvalidRecord(index, problems[index]) for index in sorted(problems)[:RECORDS_NAMED_MAX]]
+    named = sorted(problems.items())[:RECORDS_NAMED_MAX]
+    invalid = [InvalidRecord(index, f"{reason}: {quote}" if quote else reason) for index, (reason, quote) in named]
+    unquoted = [InvalidRecord(index, problem.reason) for index, problem in named]
     message = (
         f"{len(problems)} of {len(records)} records do not have the topic's schema; the first: {invalid[0].message}"
     )
-    return CheckedBatches(checked.batches, InvalidRecordsError(ErrorCode.INVALID_RECORD, message, invalid))
+    return CheckedBatches(checked.batches, InvalidRecordsError(ErrorCode.INVALID_RECORD, message, invalid, unquoted))
+
+
+class _Problem(NamedTuple):
+    reason: str
+    quote: str = ""
+    """The validator's words, which may have a part of the record."""
 
 
 async def _problems(
     client: SchemaClient, validation: Validation, records: list[Record], *, is_key: bool
-) -> dict[int, str]:
+) -> dict[int, _Problem]:
     """Validate the records' keys or values, and return the reason for each invalid one by the index of its record."""
     part = "key" if is_key else "value"
     subject = validation.parts[is_key]
-    problems: dict[int, str] = {}
+    problems: dict[int, _Problem] = {}
     payloads: dict[SchemaKey, dict[int, bytes]] = {}
-    # The setting stands before the first colon, because a schedule's obstacle shows a reason only up to there.
     setting = f"({KEY_VALIDATION if is_key else VALUE_VALIDATION}=true)"
     unframed = (
         f"the {part} does not begin with a byte 0 and a schema id {setting}: use a serializer for the schema registry"
@@ -191,11 +198,11 @@ async def _problems(
         if (content := record.key if is_key else record.value) is None:
             return
         if (frame := frame_of(content, record.headers, is_key=is_key)) is None:
-            problems[index] = unframed
+            problems[index] = _Problem(unframed)
         elif frame.schema in payloads or len(payloads) < SCHEMAS_MAX:
             payloads.setdefault(frame.schema, {})[index] = frame.payload
         else:
-            problems[index] = too_many
+            problems[index] = _Problem(too_many)
 
     await collect(map(sort, range(len(records)), records))
     async with asyncio.timeout(WAIT_S):
@@ -203,12 +210,13 @@ async def _problems(
     for key, some in payloads.items():
         if (known := schemas.get(key)) is None or subject not in known.subjects:
             unknown = f"the {part} names {name_of(key)}, which subject {subject!r} does not have {setting}"
-            problems |= dict.fromkeys(some, unknown)
+            problems |= dict.fromkeys(some, _Problem(unknown))
         elif validation.checks_payloads:
             results = await client.validator.convert("validate", known.definition, list(some.values()))
             for index, result in zip(some, results, strict=True):
                 if isinstance(result, str):
-                    problems[index] = f"the {part} does not fit {name_of(key)} ({PAYLOAD_VALIDATION}=true): {result}"
+                    reason = f"the {part} does not fit {name_of(key)} ({PAYLOAD_VALIDATION}=true)"
+                    problems[index] = _Problem(reason, result)
     return problems
 
 

@@ -113,7 +113,7 @@ def read_consequences(client: HttpClient, changes: Changes) -> list[Consequence]
     while parts:
         some = parts.popleft()
         try:
-            of_part = _preview(client, some)
+            of_part = client.ask(CALLS.preview_changes({"changes": some})._replace(is_write=False))["consequences"]
         except RequestFailure as failure:
             if failure.status != HTTPStatus.REQUEST_ENTITY_TOO_LARGE or len(some) == 1:
                 raise
@@ -126,24 +126,6 @@ def read_consequences(client: HttpClient, changes: Changes) -> list[Consequence]
             found.append(consequence)
         first_index += len(some)
     return found
-
-
-def _preview(client: HttpClient, changes: list[ProposedChange]) -> list[Consequence]:
-    try:
-        return client.ask(CALLS.preview_changes({"changes": changes})._replace(is_write=False))["consequences"]
-    except RequestFailure as failure:
-        if failure.status != HTTPStatus.NOT_FOUND:
-            raise
-    # `kraft cluster upgrade` must also work with a node that lacks the route.
-    unknown: Consequence = {
-        "kind": "loss_now",
-        "sentence": "The node can't say what this destroys, because it runs an older release.",
-        "counts": {},
-        "is_destructive": True,
-        "needs_confirmation": False,
-        "change_indexes": list(range(len(changes))),
-    }
-    return [unknown]
 
 
 def _in_parts(changes: Iterable[Call[Any]]) -> Iterator[list[ProposedChange]]:

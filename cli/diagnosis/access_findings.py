@@ -1,9 +1,7 @@
 """What `kraft doctor` finds in a running cluster's rules of access, and in its nodes' settings of access."""
 
-from collections.abc import Iterator, Mapping
 from typing import Final
 
-from broker.configuration.from_kafka.start_refusals import start_refusals
 from cli.access import acl_words, quota
 from cli.client.http_client import HttpClient
 from cli.diagnosis.finding import Finding
@@ -12,7 +10,7 @@ from kraft_log.api_types import AclData
 from metadata.access.user_names import RESERVED
 
 NAMED_MAX: Final = 10
-NO_START: Final = "a node of 0.15.0 or later does not start with this"
+NO_START: Final = "a node does not start with this"
 
 
 def read_rules(client: HttpClient, *, has_only_passwords: bool) -> tuple[list[Finding], list[str]]:
@@ -46,9 +44,3 @@ def _names_without_user(acls: list[AclData], users: set[str]) -> set[str]:
 def _listed(names: set[str]) -> str:
     more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
     return ", ".join(map(repr, sorted(names)[:NAMED_MAX])) + more
-
-
-def setting_findings(node_id: int, settings: Mapping[str, str]) -> Iterator[Finding]:
-    """Yield the settings of a running node with which it would not start again. Only earlier releases have any."""
-    for text in start_refusals(settings, []):
-        yield Finding.of_text("settings", f"{text}; {NO_START}", node_id)

@@ -7,14 +7,13 @@ from typing import Final, NamedTuple
 
 from broker.configuration.config_values import is_loopback
 from broker.configuration.descriptors import OTHERS
-from broker.configuration.from_kafka.prohibitions import is_protection
 from broker.health.conditions import Condition
 from cli.client.bootstrap import Server
 from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import HttpClient, NotANode, RequestFailure, trusting_context
 from cli.client.node_servers import learn
 from cli.cluster import read_version, state_text
-from cli.diagnosis.access_findings import NO_START, read_rules, setting_findings
+from cli.diagnosis.access_findings import read_rules
 from cli.diagnosis.disks import space_finding
 from cli.diagnosis.finding import Finding
 from cli.diagnosis.network import HTTP, KAFKA, PEER, Address
@@ -144,12 +143,11 @@ def _node_findings(node_id: int, server: Server, files: list[Mapping[str, str]])
         client.close()
     configs = {row["name"]: row["value"] or "" for row in rows}
     files.append({key: value for key, value in static_values(rows).items() if value})
-    yield from setting_findings(node_id, files[-1])
     values = {(name, path): float(value) for name, path, value in samples}
     for (name, path), free in values.items():
         if name == "kraft_setting_not_enforced":
-            advice = f"{NOT_ENFORCED}; {NO_START}" if is_protection(path) else NOT_ENFORCED
-            yield Finding("settings", f"{path} is set, but the node does not enforce it as written", advice, node_id)
+            problem = f"{path} is set, but the node does not enforce it as written"
+            yield Finding("settings", problem, NOT_ENFORCED, node_id)
         elif name == "kraft_log_directory_free_bytes":
             total = values["kraft_log_directory_size_bytes", path]
             reserved = int(configs.get("log.dir.reserved.bytes") or RESERVED_BYTES)

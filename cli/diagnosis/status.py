@@ -146,7 +146,7 @@ def _put_first(document: Status, reasons: Sequence[Finding]) -> None:
     document["reasons"][:0] = [reason.text for reason in reasons]
     document["conditions"][:0] = [
         ConditionData(name=condition.label, severity=condition.severity, message=text, recipe=condition.recipe)
-        for condition, text in reasons
+        for condition, text, _ in reasons
     ]
 
 

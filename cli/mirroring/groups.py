@@ -31,7 +31,6 @@ from cli.terminal.failure import ExitCode, Failure
 from kraft_log.api_types import GroupOffsetsCopy, KeptOffset, OffsetCopy
 from kraft_log.core.protocol.error_codes import GROUP_NOT_EMPTY
 from kraft_log.core.requests.session import CALLS
-from metadata import features
 from metadata.group_configs import SHARE_START
 from wire.messages import ApiKey
 from wire.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequest, RequestGroup, ResponseGroup
@@ -157,13 +156,8 @@ class GroupCopier:
         return sorted(
             group_text(name)
             for name, group in self.groups.items()
-            if group.is_share and group.offsets and not (group.queues and self.copies_states)
+            if group.is_share and group.offsets and not group.queues
         )
-
-    @property
-    def copies_states(self) -> bool:
-        """Whether this cluster takes the whole states of share groups."""
-        return self._target.metadata_version >= features.MIRRORED_QUEUES
 
     def capped_groups(self) -> list[str]:
         """Return the printable names of the stopped groups that have read further at the source than the mirror has."""
@@ -366,9 +360,8 @@ class GroupCopier:
             named_end = max([queue.next_offset, *(offset + 1 for offset, _ in queue.cancels[-1:])])
             if (end := feed.mirror.capped(named_end)) is not None:
                 states.append((GroupOffset(*key, group.offsets[key].offset, queue=queue), end))
-        if self.copies_states:
-            for call in queue_restores(group.group_id, states, is_copy=True):
-                await self._target.change_in_parts(call)
+        for call in queue_restores(group.group_id, states, is_copy=True):
+            await self._target.change_in_parts(call)
 
     async def _send(self, group: SourceGroup, offsets: Sequence[tuple[Key, SourceOffset]]) -> dict[Key, KeptOffset]:
         """Send one request with offsets of a group. Returns the offsets that the group keeps in place of these."""

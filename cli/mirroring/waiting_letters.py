@@ -32,7 +32,7 @@ async def stranded_letters(run: MirrorRun, promoted: Collection[str]) -> dict[st
             if present is None:
                 present = (await run.target.call(partial(read_cluster_state, is_whole=False))).groups
             here = {(copy.topic, copy.partition): copy.queue for copy in present.get(group_id, ())}
-            reason = _state_obstacle(run, group, here)
+            reason = _state_obstacle(group, here)
         if reason is not None:
             reasons[group_id] = reason
     return reasons
@@ -72,15 +72,13 @@ def _unknown_letters(run: MirrorRun, topic: str) -> str | None:
     )
 
 
-def _state_obstacle(run: MirrorRun, group: SourceGroup, here: Mapping[Key, QueueCopy | None]) -> str | None:
+def _state_obstacle(group: SourceGroup, here: Mapping[Key, QueueCopy | None]) -> str | None:
     """Return why the group's states here lack letters that wait at the source, or None if they have them all."""
     waiting = {key: queue for key, queue in group.queues.items() if queue.dead_count}
     if all(_has_letters_of(here.get(key), queue) for key, queue in waiting.items()):
         return None
     if any(queue.letters is None for queue in waiting.values()):
         cause = "the source's user needs Read on the group"
-    elif not run.groups.copies_states:
-        cause = "this cluster needs `kraft cluster upgrade`"
     else:
         cause = "it keeps the state that it has here, unless you delete it here with `kraft group delete`"
     return f"{cause}; or retry or discard its dead letters at the source"

@@ -70,7 +70,8 @@ def _stated_access(client: HttpClient) -> dict[int, AccessFile]:
 
 def check_access(client: HttpClient, health: HealthData, state: AccessControlData) -> AccessReport:
     """Return how the nodes differ in their modes of access control and in their files, and what could not be asked."""
-    notices = [condition["message"] for condition in health["conditions"] if condition["name"] in _CONDITIONS]
+    conditions = [condition for condition in health["conditions"] if condition["name"] in _CONDITIONS]
+    notices = [condition["message"] for condition in conditions]
     report = AccessReport(list(dict.fromkeys([*_mode_problems(state), *notices])), [])
     if silent_ids := [node["broker_id"] for node in state["nodes"] if node["control"] is None]:
         report.unchecked.append(f"the mode of access control on {nodes_text(silent_ids, verb=False)}: no response")
@@ -80,8 +81,9 @@ def check_access(client: HttpClient, health: HealthData, state: AccessControlDat
         report.unchecked.append(f"the access settings of nodes that state none: {failure.problem}")
         return report
     report.unchecked.extend(f"the access settings of node {node_id}: {reason}" for node_id, reason in unread.items())
-    for text in access_differences(files).values():
-        if not any(notice.startswith(text) for notice in notices):
+    reported_names = {condition.get("subject") for condition in conditions}
+    for name, text in access_differences(files).items():
+        if name not in reported_names:
             report.problems.append(f"{text}: {MAKE_EQUAL}")
     return report
 

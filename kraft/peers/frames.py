@@ -71,7 +71,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     """The ids of the voters in the sender's configuration."""
     introduction: Introduction | None = None
     """The sender's address, process and quorum. Older releases send no introduction, and ignore this field."""
-    claimed_ids: tuple[int, ...] | None = None
+    claimed_ids: tuple[int, ...] = ()
     """The id of the node that the sender dials, if the sender's quorum lists that node as a voter or a broker (V14).
     Otherwise it is empty."""
 
@@ -179,15 +179,9 @@ def member_claim(hello: Hello, *, own: Hello) -> MemberClaim | None:
     """Return the claim that this node is a member of the dialer's quorum, or None if the hello makes no such claim."""
     if hello.logged_voters is None or own.introduction is None:
         return None
-    voter = hello.logged_voters.members.get(own.node_id)
-    if hello.claimed_ids is None:
-        # An older release does not say which node it dials, and may be looking for another node at this port. So its
-        # hello counts as a claim only if its voters have this node at this address.
-        is_claimed = voter is not None and voter.address == own.introduction.address
-    else:
-        is_claimed = own.node_id in hello.claimed_ids
-    if not is_claimed:
+    if own.node_id not in hello.claimed_ids:
         return None
+    voter = hello.logged_voters.members.get(own.node_id)
     directory = b"" if voter is None or voter.directory is None else voter.directory
     directory_id = UUID(bytes=directory) if len(directory) == 16 else None
     return MemberClaim(hello.node_id, hello.logged_voters.lineage.origin, directory_id)

@@ -257,8 +257,7 @@ def next_leader(partition: Partition, brokers: Mapping[int, Broker]) -> Broker |
 def last_resort(partition: Partition, candidates: Collection[int]) -> int:
     """Choose the leader of an unclean election among `candidates`, or return -1 if there is no candidate.
 
-    This serves the nodes of releases before 0.4.0, which request such an election without comparing the logs. The last
-    known leader is preferred, because it probably has the most records.
+    This is for a request that names no leader. The last known leader probably has the most records.
     """
     if partition.last_known_leader in candidates:
         return partition.last_known_leader

@@ -31,7 +31,7 @@ async def write(replica, producer_id, sequence=0):
 
 
 def notices(node):
-    return [text for condition, text in node.health().findings if condition is Condition.PRODUCERS_FORGOTTEN]
+    return [text for condition, text, _ in node.health().findings if condition is Condition.PRODUCERS_FORGOTTEN]
 
 
 async def test_a_full_node_refuses_new_producers_in_order_and_reports_those_that_it_forgets(tmp_path, monkeypatch):

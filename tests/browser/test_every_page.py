@@ -143,17 +143,6 @@ async def test_all_pages_work_and_warn_while_a_node_is_dead(tab, cluster, visits
         cluster.wait_well("visits", 1)
 
 
-@pytest.mark.long
-async def test_the_addresses_of_earlier_releases_lead_to_their_pages(tab, cluster, visits):
-    for path, content in (
-        ("messages", tab.get_by_role("grid", name="Topics")),
-        ("messages?topic=visits&offset=7&record=0:9", tab.get_by_role("heading", name="Partition 0, offset 9")),
-        ("cluster", line(tab, "Nodes", re.compile(r"voter\d+\.\d+\.\d+"))),
-    ):
-        await tab.goto(f"{home(cluster)}/console/{path}")
-        await expect(content).to_be_visible()
-
-
 async def test_the_overview_has_the_busiest_topics_and_loads_only_its_own_files(tab, cluster):
     create(cluster, "busy")
     write(cluster, "busy", *[{"value": text("x" * 500_000)}] * 4)

@@ -19,7 +19,7 @@ ONE = UUID(int=1)
     [
         (
             encode_frame(FrameKind.HELLO, Hello("kraft-peer", 1, 1, "c", 1, ONE.bytes, (1, 2, 3)))[FRAME_HEADER_BYTES:],
-            ["kraft-peer", 1, 1, "c", 1, ONE.bytes, [1, 2, 3], None, None],
+            ["kraft-peer", 1, 1, "c", 1, ONE.bytes, [1, 2, 3], None, []],
         ),
         (encode_frame(FrameKind.REQUEST, Request(9, 0, b"\xff"))[FRAME_HEADER_BYTES:], [9, 0, b"\xff"]),
         (encode_changes([VoterDirectoryChanged(1, None, ONE)]), [[1, None, ONE.bytes]]),

@@ -263,19 +263,19 @@ def test_only_a_cluster_that_this_release_forms_gets_the_shorter_session(formed_
 
 
 def test_a_new_cluster_with_a_node_of_the_last_release_gets_the_version_of_that_node():
-    world = World(brokers=2, releases={2: 15})
+    world = World(brokers=2, releases={2: 16})
     world.upgrade()
-    assert (world.image.cluster_metadata_version, world.image.first_voters_count) == (15, 1)
+    assert (world.image.cluster_metadata_version, world.image.first_voters_count) == (16, 1)
 
 
-def test_below_version_15_only_the_raise_and_the_removal_of_a_broker_are_allowed():
-    world = World(brokers=2, releases={2: 14})
+def test_below_version_16_only_the_raise_and_the_removal_of_a_broker_are_allowed():
+    world = World(brokers=2, releases={2: 15})
     with pytest.raises(RefusedError, match="broker 2 last ran a release that can't read it"):
         check_served(world.image, SetTransactionVersionRequest(version=1))
     check_served(world.image, UnregisterBrokerRequest(broker_id=2))
     world.releases = {}
     world.start(2, incarnation=2)
-    for version in (14, 15):
+    for version in (15, 16):
         with pytest.raises(RefusedError, match="raising its metadata version: try again"):
             check_served(world.image, SetTransactionVersionRequest(version=1))
         check_served(world.image, SetMetadataVersionRequest(version=version))

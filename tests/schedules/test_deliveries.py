@@ -140,7 +140,6 @@ async def test_a_full_coordinator_refuses_new_schedules_but_not_replacements(sit
     monkeypatch.setattr(core, "SCHEDULES_MAX", 0)
     refusal = await site.schedule(id="b", delay_s=1, status=400)
     assert is_temporary(400, refusal), "a Celery task waits for space, and so keeps its retry"
-    assert "has reached its limit of" in refusal["message"], "the previous release's client knows only these words"
     assert (await site.schedule(id="a", delay_s=HOUR_S))["is_replacement"]
 
 

@@ -56,6 +56,8 @@ class ConditionData(Answer):
     """The same sentence as in `reasons` or `notices`."""
     recipe: str
     """The path of the condition's runbook. To open it at a node, replace `docs/` by `/console/manual/`."""
+    subject: str | UnsetType = UNSET
+    """The first group that a `group_` condition names, or the setting of `access_settings_differ`."""
 
 
 class HealthData(Answer, tag_field="kind", tag="KraftHealth"):
@@ -155,8 +157,14 @@ async def get_health(context: Context, query: HealthQuery) -> HealthData:
         reasons=health.reasons or pending,
         notices=health.notices,
         conditions=[
-            ConditionData(name=condition.label, severity=condition.severity, message=text, recipe=condition.recipe)
-            for condition, text in (*unknown, *health.findings)
+            ConditionData(
+                name=condition.label,
+                severity=condition.severity,
+                message=text,
+                recipe=condition.recipe,
+                subject=subject or UNSET,
+            )
+            for condition, text, subject in (*unknown, *health.findings)
         ],
         keeping=health.keeping,
         brokers_count=len(image.brokers),

@@ -34,8 +34,6 @@ if TYPE_CHECKING:
 
 ASSETS: Final = Path(__file__).parent / "assets"
 PAGE: Final = "index.html"
-ALIASES: Final = {"": "overview", "messages": "topics", "cluster": "nodes"}
-"""Alternative addresses of pages, each with the page that it shows. `main.js` has the same table."""
 FILE: Final = re.compile(r"(?:(?P<version>[0-9a-f]{16})/)?(?P<name>[\w.%-]+\.(?:css|html|js|py|svg))")
 """Matches the address of a file below /console, with an optional hash. Every other address there names a page."""
 LINK: Final = re.compile(r'"/console/([a-z]+)"')
@@ -67,8 +65,7 @@ _FILES: Final = {media_type.partition(";")[0]: bytes for media_type in MEDIA_TYP
 async def get_page(request: web.Request) -> web.Response:
     """Open the console in a browser."""
     # The HTML is the same for all pages: its script shows the page that the path names.
-    path = request.match_info.get("path", "")
-    name = ALIASES.get(path, path)
+    name = request.match_info.get("path") or "overview"
     with reading_installed_files():
         version = assets_version()
         is_known = name in _page_names(version)

@@ -486,7 +486,7 @@ class ConsumerInstance:
     def _note_start(self, partition: TopicPartition) -> None:
         """Say where this instance begins without a commit, so that the coordinator knows which records wait for it."""
         reader = self.instance_id if self._membership is None else self._membership.member_id
-        watch = self._context.node.coordinators.standstill_watch
+        watch = self._context.node.coordinators.lag_watch
         watch.note_start(self.group_id, partition, reader, self.positions[partition])
 
     async def _commit_starts(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, ApiError]:

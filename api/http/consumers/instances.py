@@ -85,7 +85,7 @@ class Instances:
             self._context.tasks.start(there.abandon(), "end of a lost consumer instance")
         if self._sweeping is None:
             self._sweeping = self._context.tasks.start(self._sweep(), "consumer instances")
-            self._context.node.coordinators.standstill_watch.assigned_by_hand = self._assigned_by_hand
+            self._context.node.coordinators.lag_watch.assigned_by_hand = self._assigned_by_hand
         return made
 
     def find(self, group_id: str, instance_id: str) -> ConsumerInstance | None:

@@ -179,7 +179,7 @@ async def lags_of(context: Context, group: Group, *, only: TopicPartition | None
         exists = topic is not None and 0 <= partition.partition < len(topic.partitions)
         return exists and rights.may_see(ResourceType.TOPIC, partition.topic)
 
-    watch = context.node.coordinators.standstill_watch
+    watch = context.node.coordinators.lag_watch
     known = set(await pace.collect(watch.partitions_of(group)))
     partitions = await sort(await keep(is_listed, known if only is None else {only} & known))
     # These are read before the leaders are asked, so that no commit is newer than its high watermark.
@@ -303,7 +303,7 @@ async def get_lag_summary(received: GroupRequest) -> ConsumerGroupLagSummaryData
     total = total_lag(lag.records for lag in found)
     worst = max(known, key=lambda lag: lag.lag or 0, default=None)
     member = None if worst is None else worst.member
-    watch = received.context.node.coordinators.standstill_watch
+    watch = received.context.node.coordinators.lag_watch
     time_lag = watch.greatest_lag(lag.standstill for lag in found)
     summary = ConsumerGroupLagSummaryData(
         metadata=links.metadata(f"{path}/lag-summary"),

@@ -91,7 +91,7 @@ class LagHistory:
         """Add the current lags to the history. Raises RefusedError while a coordinator loads."""
         groups = await self._context.node.groups.groups(lambda _: True)
         progress = await progress_of(self._context, groups, lambda _: True)
-        watch = self._context.node.coordinators.standstill_watch
+        watch = self._context.node.coordinators.lag_watch
         pace = Pace()
         lags = dict[GroupTopic, int | None]()
         for key, made in progress.items():
@@ -129,7 +129,7 @@ async def progress_of(
     image = context.node.image
     pace = Pace()
     found = dict[GroupTopic, GroupProgress]()
-    watch = context.node.coordinators.standstill_watch
+    watch = context.node.coordinators.lag_watch
     coordinator = context.node.shares.running_coordinator
     watched = {} if coordinator is None else {group.group_id: views for _, group, views in coordinator.watched}
     for group in groups:

@@ -320,7 +320,7 @@ async def _reset_consumer_group(
     def measure() -> None:
         group = received.context.node.groups.group(received.group_id)
         committed = {} if group is None else dict(group.offsets)
-        standstills = received.context.node.coordinators.standstill_watch.standstills_of(received.group_id)
+        standstills = received.context.node.coordinators.lag_watch.standstills_of(received.group_id)
         for partition, move in moves.items():
             distance = move.earlier_count
             if partition in committed:
@@ -423,7 +423,7 @@ async def _targets(
         group = find_group(received)
         names = {partition.topic for partition in known}
         if group.type is not GroupType.SHARE:  # its consumers may have read a topic without a commit
-            read = context.node.coordinators.standstill_watch.partitions_of(group)
+            read = context.node.coordinators.lag_watch.partitions_of(group)
             names.update(await collect(partition.topic for partition in read))
         topics = list(filter(None, map(context.node.image.topic, names)))
         client_rights().check(ResourceType.TOPIC, [topic.name for topic in topics], are_named=False)

@@ -35,7 +35,6 @@ from broker.groups.offsets import OffsetLag, TopicPartition
 from broker.shares.deliveries import JobRates
 from broker.steps import Pace, collect, sort
 from broker.traffic_history import HOUR_MS
-from metadata import features
 from metadata.access.acls import ResourceType
 from metadata.image import Broker
 from wire.errors import RefusedError
@@ -178,7 +177,7 @@ async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
         context, groups, lambda topic: query.topic in (None, topic) and rights.may_see(ResourceType.TOPIC, topic)
     )
     standstills = await _standstills(context, progress)
-    watch = context.node.coordinators.standstill_watch
+    watch = context.node.coordinators.lag_watch
     unattended = cache(lambda group: {partition.topic for partition in watch.unattended_partitions(group)})
     figures = dict(
         await collect(
@@ -194,7 +193,7 @@ async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
     first = await sort(progress, key=lambda key: (figures[key].rank, key))
     since_ms = context.node.clock.wall_ms() - 1000 * query.seconds
     data = await collect(
-        _topic_lag(context, key, progress[key], figures[key], history.samples(key, since_ms=since_ms))
+        _topic_lag(key, progress[key], figures[key], history.samples(key, since_ms=since_ms))
         for key in first[: query.limit]
     )
     unanswered = {
@@ -210,7 +209,7 @@ async def _standstills(
 ) -> Mapping[str, Mapping[TopicPartition, Standstill]]:
     """Return the standstills by group, without those whose leader is known to be silent or gone."""
     node = context.node
-    watch = node.coordinators.standstill_watch
+    watch = node.coordinators.lag_watch
     wanted: dict[Group, list[TopicPartition]] = {}
     for made in progress.values():
         if made.partitions:
@@ -248,7 +247,7 @@ class _Figures(NamedTuple):
 def _figures(
     context: Context, progress: GroupProgress, standstills: Mapping[TopicPartition, Standstill], *, is_unattended: bool
 ) -> _Figures:
-    watch = context.node.coordinators.standstill_watch
+    watch = context.node.coordinators.lag_watch
     records = progress.lag(standstills)
     own = list(map(standstills.get, progress.partitions))
     is_stuck = any(watch.is_stuck(progress.group.group_id, standstill) for standstill in filter(None, own))
@@ -256,14 +255,13 @@ def _figures(
 
 
 def _topic_lag(
-    context: Context,
     key: GroupTopic,
     progress: GroupProgress,
     figures: _Figures,
     samples: list[tuple[int, int | None, JobRates | None]],
 ) -> TopicLag:
     records, times, is_stuck, is_unattended = figures
-    found = TopicLag(
+    return TopicLag(
         consumer_group_id=key.group_id,
         topic_name=key.topic,
         state=progress.group.state.name,
@@ -274,10 +272,7 @@ def _topic_lag(
         samples=[
             LagSample(timestamp=at_ms, lag=then, **(rates._asdict() if rates else {})) for at_ms, then, rates in samples
         ],
+        is_lower_bound=(records is not None and records.is_lower_bound) or UNSET,
+        is_stuck=is_stuck or UNSET,
+        is_unattended=is_unattended or UNSET,
     )
-    # Before that version, the node that asks may be of the previous release, which refuses unknown fields.
-    if context.node.image.cluster_metadata_version >= features.MARKED_LAGS:
-        found.is_lower_bound = (records is not None and records.is_lower_bound) or UNSET
-        found.is_stuck = is_stuck or UNSET
-        found.is_unattended = is_unattended or UNSET
-    return found

@@ -30,7 +30,7 @@ SERIES_MAX: Final = 10_000
 
 
 async def group_families(node: Node, pace: Pace) -> list[Family]:
-    watch = node.coordinators.standstill_watch
+    watch = node.coordinators.lag_watch
     omitted = Family("kraft_groups_omitted")
     omitted.add(watch.omitted_count, labels_of(series="stalled"))
     return [
@@ -44,7 +44,7 @@ async def group_families(node: Node, pace: Pace) -> list[Family]:
 
 
 async def _lags(node: Node, omitted: Family, pace: Pace) -> list[Family]:
-    watch = node.coordinators.standstill_watch
+    watch = node.coordinators.lag_watch
     named = named_topics(node.image)
     offsets = Family("kafka_consumergroup_current_offset")
     by_labels: dict[str, list[Standstill]] = {}

@@ -16,7 +16,6 @@ from api.http.shares.partition_calls import CALL_S
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import SharedPartition
 from broker.shares.calls import GiveBackRequests
-from metadata import features
 from metadata.access.acls import ResourceType
 from wire.errors import ErrorCode, RefusedError
 
@@ -38,7 +37,7 @@ async def give_back_lost(context: Context, group_id: str, lost: LostRequests) ->
     client_rights().check(ResourceType.TOPIC, lost.topics)
     node = context.node
     image = node.image
-    if image.cluster_metadata_version < features.RENEWING_ACQUIRES or not node.groups.has_topic:
+    if not node.groups.has_topic:
         return  # no acquire has renewed a lock
     by_leader = dict[int | None, list[SharedPartition]]()
     for topic in filter(None, map(image.topic, dict.fromkeys(lost.topics))):

@@ -17,7 +17,7 @@ from broker.configuration.config_values import boolean, listener_protocols, spli
 from broker.configuration.listener_keys import ListenerSettings, split_listener_key
 from broker.configuration.listener_tls import tls_choice
 from broker.configuration.node_config import NodeConfig
-from broker.configuration.tls_choice import PROTOCOLS, SUITES
+from broker.configuration.tls_choice import PROTOCOLS
 from metadata.access.file_access import STANDARD_AUTHORIZER
 from metadata.integers import MAX_INT32, MAX_INT64
 
@@ -84,7 +84,6 @@ _UNENFORCED: Final = {
 _OF_ONE_LISTENER: Final = _UNENFORCED | {
     "max.connections": _Unenforced("all listeners share one limit; set max.connections", str(MAX_INT32))
 }
-_OTHER_PROTECTIONS: Final = ("authorizer.class.name", "controller.listener.names", INTER_BROKER_PROTOCOL, SUITES)
 _OLD_PROTOCOLS: Final = re.compile(r"((TLSv1(\.[01])?|SSLv[23]\w*)[ ,]*)+", re.IGNORECASE)
 """Versions of TLS that are weaker than all that a node has."""
 
@@ -92,13 +91,6 @@ _OLD_PROTOCOLS: Final = re.compile(r"((TLSv1(\.[01])?|SSLv[23]\w*)[ ,]*)+", re.I
 def is_only_reported(key: str) -> bool:
     """Whether the key configures nothing here, but its value may forbid something."""
     return key == INTER_BROKER_PROTOCOL or _unenforced(key) is not None
-
-
-def is_protection(key: str) -> bool:
-    """Whether a node that does not enforce this key may refuse to start for that reason."""
-    at = split_listener_key(key)
-    rule = _unenforced(key)
-    return (key if at is None else at.key) in _OTHER_PROTECTIONS or (rule is not None and rule.is_protection)
 
 
 def with_valid_values(settings: Mapping[str, Setting], unmet: list[str]) -> dict[str, Setting]:

@@ -69,8 +69,8 @@ class Overdue(NamedTuple):
     """Those in which the records still wait, the longest first."""
 
 
-class StandstillWatch:
-    """Drives the `WatchedGroup`s of this broker's coordinators."""
+class LagWatch:
+    """Samples the lags of the consumer groups that this broker coordinates, and drives their `WatchedGroup`s."""
 
     def __init__(self, node: NodeContext, groups: GroupHost, calls: BrokerCalls) -> None:
         self._node = node
@@ -426,4 +426,4 @@ def _notices(
             yield Finding(condition, f"more groups {predicate}: `kraft group describe` names their partitions")
             return
         shown_count += 1
-        yield Finding(condition, describe(group_id, *first, count))
+        yield Finding(condition, describe(group_id, *first, count), group_id)

@@ -37,15 +37,15 @@ async def run_jobs_now(queue: Queue, call: RunJobsNow) -> dict[int, str]:
     return problems
 
 
-async def cancel_job(queue: Queue, call: CancelJob, now_ms: float, *, may_be_ahead: bool) -> str | None:
+async def cancel_job(queue: Queue, call: CancelJob, now_ms: float) -> str | None:
     """Reject a delayed or waiting job in the operator's name, and store that. Return None, or why nothing was done.
 
-    Only with `may_be_ahead` can that be a job that the queue has not reached.
+    That may be a job that the queue has not reached.
     """
     core = queue.core
     offset = call.offset
     problem = None
-    is_job_ahead = may_be_ahead and offset >= core.next_offset and await _is_job(queue, offset)
+    is_job_ahead = offset >= core.next_offset and await _is_job(queue, offset)
     run = core.run_at(offset)
     if not core.limits.has_dead_letters:
         problem = NO_DEAD_LETTERS

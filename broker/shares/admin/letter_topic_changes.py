@@ -12,7 +12,6 @@ from broker.groups.share.coordinator import NAME_SHOWN_MAX
 from broker.shares.context import ShareContext
 from broker.shares.presets import read_presets
 from broker.shares.retention.needs import HasWaitingLetters
-from metadata import features
 from metadata.dead_letter_topics import preset_name
 from metadata.group_configs import DEAD_LETTER_TOPIC
 from metadata.requests import AlterGroupConfigsRequest
@@ -25,7 +24,7 @@ async def check_letter_topic_change(context: ShareContext, request: AlterGroupCo
     group_id = request.group_id
     own = image.group_configs.get(group_id, {}).get(DEAD_LETTER_TOPIC)
     new_own = _own_name_after(request, own)
-    if new_own == own or image.cluster_metadata_version < features.GUARDED_LETTER_TOPICS:
+    if new_own == own:
         return
     topic = image.topic(preset_name(group_id) if own is None else own)
     if topic is None or not context.groups.has_topic:

@@ -71,7 +71,7 @@ class Readers(Struct, frozen=True):
 
 
 class ListReaders(BrokerCall[Readers], frozen=True):
-    """Asks a coordinator for these groups, and for those that use these topics. It needs `features.LISTED_READERS`."""
+    """Asks a coordinator for these groups, and for those that use these topics."""
 
     topic_ids: frozenset[UUID]
     group_ids: frozenset[str]

@@ -48,7 +48,7 @@ class ResumeFile(msgspec.Struct, forbid_unknown_fields=True):
     resume_at: str
     batches: dict[str, SentBatch]
     """The batches with an unknown outcome, by their text for `--also-written`."""
-    digest: InputDigest | None
+    digest: InputDigest
     """The digest of the records that are written, and of those batches."""
     report: list[str]
     """The lines that tell the operator how to resume without the search."""
@@ -83,12 +83,10 @@ class ResumeFile(msgspec.Struct, forbid_unknown_fields=True):
             raise Failure(f"--resume: {path} is not a file that kraft produce has written", ExitCode.USAGE) from None
         return saved
 
-    def expected_input(self) -> ExpectedInput | None:
-        """Return what the input must have, or None if the file has no digest."""
-        if self.digest is None:
-            return None
+    def expected_input(self) -> ExpectedInput:
+        """Return what the input must have."""
         lines = reduce(ResumePoint.including, map(ResumePoint.parse, (self.resume_at, *self.batches)))
-        return ExpectedInput(ResumePoint(self.digest.last + 1) if self.digest.details is None else lines, self.digest)
+        return ExpectedInput(lines, self.digest)
 
     def find_start(self, client: HttpClient, topic: str) -> ResumePoint:
         """Search for the batches, and return which records are written. Raise Failure unless that is certain."""

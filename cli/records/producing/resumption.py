@@ -88,7 +88,7 @@ class InputDigest(NamedTuple):
     keys: int = 0
     values: int = 0
     details: int | None = None
-    """The checksum of the other fields. It is None in files before 0.10.0, whose digest has all lines up to `last`."""
+    """The checksum of the other fields. It is None in the stored digest of no records."""
 
     def after(self, run: InputRun, within: ResumePoint | None = None) -> "InputDigest":
         """Return the digest with the run's records after `last` added, or only with those that `within` names."""
@@ -193,7 +193,7 @@ class Resumption:
                 break
         if expected is not None:
             found = self._digest_with(taken, expected.lines)
-            if expected.digest not in (found, found._replace(details=None)):
+            if expected.digest != found:
                 raise ChangedInput(f"the input has changed in or before {self._noun} {max(last, found.last)}")
         if self._last_written and self._start.checksum not in (_checksum(run, self._last_written) for run in taken):
             raise ChangedInput(

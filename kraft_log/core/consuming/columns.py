@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 import msgspec
 from msgspec import Struct, field
 
-from kraft_log.errors import Refused
 from kraft_log.records import Header, Record
 
 if TYPE_CHECKING:
@@ -20,7 +19,6 @@ if TYPE_CHECKING:
     from kraft_log.core.protocol.calls import Answer
 
 COLUMNS: Final = "application/vnd.kraft.columns+msgpack"
-NOT_ACCEPTABLE: Final = 406
 Item = TypeVar("Item")
 
 
@@ -109,8 +107,5 @@ def partition_in(answer: Answer) -> PartitionColumns:
 
 
 def partitions_in(answer: Answer) -> list[PartitionColumns]:
-    """Parse the response to a read of several partitions. Raises Refused if a node without columns has sent JSON."""
-    if answer.headers.get("content-type", "").startswith("application/json"):
-        message = "this client can't read from a node of an earlier release: upgrade all nodes first"
-        raise Refused(message, NOT_ACCEPTABLE, {"error_code": NOT_ACCEPTABLE, "message": message})
+    """Parse the response to a read of several partitions."""
     return _decode_partitions(answer.body).partition_data_list

@@ -29,8 +29,8 @@ async def cluster(tmp_path: Path, settings: KafkaSettings) -> AsyncIterator[Real
 
 @pytest.fixture
 async def last_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[RealCluster]:
-    """One node whose cluster has metadata version 15, as before the upgrade from the last release is complete."""
-    monkeypatch.setattr("metadata.deciding.controller.LATEST_METADATA_VERSION", 15)
+    """One node whose cluster has metadata version 16, as before the upgrade from the last release is complete."""
+    monkeypatch.setattr("metadata.deciding.controller.LATEST_METADATA_VERSION", 16)
     async with RealCluster(tmp_path) as made:
         yield made
 

@@ -54,11 +54,9 @@ def test_v14_only_an_older_quorum_stops_a_voter_that_formed_its_own(claim, own, 
 
 @pytest.mark.parametrize(
     ("claimed_ids", "listed_port", "is_claimed"),
-    [((1,), 7, True), ((3,), 1, False), ((), 1, False), (None, 1, True), (None, 7, False)],
+    [((1,), 7, True), ((3,), 1, False), ((), 1, False)],
 )
 def test_a_node_that_looks_for_another_node_at_this_address_claims_nothing(claimed_ids, listed_port, is_claimed):
-    """`claimed_ids` is None in the hello of release 0.2.0."""
-
     def hello(node_id, listed):
         introduction = Introduction(("host", node_id), may_vote=True, process_id=b"", lineage=None, voters=listed)
         return Hello("kraft-peer", 1, 1, "c", node_id, bytes(16), (1,), introduction, claimed_ids)

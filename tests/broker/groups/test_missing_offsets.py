@@ -91,18 +91,6 @@ def test_mirrored_topic_gets_no_offsets():
     assert store_empty(talk, talk.image.topic("t"), {1: 0}) == {0: 7}
 
 
-def test_offsets_of_an_older_cluster_count_from_the_upgrade():
-    talk = group_that_is_away(version=15)
-    talk.image = image_of(3, version=15)
-    written = list(talk.log)
-    assert store_added(talk) == {0: 7}
-    assert talk.log == written
-    talk.image = image_of(3)
-    assert store_added(talk) == {0: 7}
-    talk.image = image_of(4)
-    assert store_added(talk.successor()) == {0: 7, 3: 0}
-
-
 def test_commit_that_is_under_way_is_not_replaced():
     talk = group_that_is_away()
     talk.image = image_of(3)

@@ -81,7 +81,7 @@ async def test_partition_that_becomes_empty_under_a_member_gets_its_end(site, ka
     await commit_as(kafka, await stable(kafka), 2)
     await until(lambda: len(stored(site)) == 3)
     await trim(site, 1)
-    await site.node.coordinators.standstill_watch.take_round()
+    await site.node.coordinators.lag_watch.take_round()
     await until(lambda: len(stored(site)) == 4)
     assert stored(site) == {0: 2, 1: 3, 2: 0, 3: 3}
 

@@ -92,7 +92,7 @@ async def test_idle_group_and_a_topic_that_a_group_has_left_raise_no_alert(tmp_p
         await trim(api, 2)
         await until(lambda: counts(node))
         assert counts(node) == {"active": 2}
-        await node.coordinators.standstill_watch.take_round()
+        await node.coordinators.lag_watch.take_round()
         scraped = await Scraped.all(api)
         lags = {
             name: scraped.sum("kafka_consumergroup_lag", consumergroup=name) for name in ("idle", "moved", "active")

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from cli.diagnosis import disks, network
-from cli.diagnosis.access_findings import setting_findings
 from cli.diagnosis.network import HTTP, KAFKA, Address, Visit, network_findings, visit_all
 from cli.main import run
 from cli.security.authority import Authority
@@ -153,14 +152,6 @@ def test_a_running_cluster_is_asked(kraft_cluster, away, capfd):
     unexpected = [one for one in document["findings"] if one["check"] not in ("disks", "limits")]
     assert (unexpected, document["unchecked"]) == ([], [])
     assert code == (0 if document["healthy"] else 5)
-
-
-@pytest.mark.parametrize(("listeners", "findings_count"), [("http://a:1", 1), ("", 1), ("http://a:1, HTTPS://a:2", 0)])
-def test_a_reported_demand_for_certificates_without_https_is_found(listeners, findings_count):
-    reported = {"http.ssl.client.auth": "required"} | ({"http.listeners": listeners} if listeners else {})
-    found = list(setting_findings(2, reported))
-    assert [one.subject for one in found] == [(2, "http.ssl.client.auth")] * findings_count
-    assert all("does not start with this" in one.advice for one in found)
 
 
 def test_without_a_login_the_rest_is_checked(kraft, cluster):

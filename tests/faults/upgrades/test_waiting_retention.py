@@ -15,7 +15,7 @@ TOPICS = ("jobs", "limited", "plain")
 
 
 @pytest.mark.regression
-def test_the_raise_to_version_15_and_a_rollback_keep_all_records(
+def test_the_raise_of_the_version_and_a_rollback_keep_all_records(
     form: Form, older: Release, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ):
     with monkeypatch.context() as of_older:
@@ -47,7 +47,7 @@ def test_the_raise_to_version_15_and_a_rollback_keep_all_records(
         assert starts() == [0, 0, 0]
 
     second, last = {"PYTHONPATH": unpack(RELEASE_OF_VERSION_15, tmp_path / "second")}, {"PYTHONPATH": older.path}
-    for environment, version in ((second, 14), (last, 15), ({}, 15), (last, 15), ({}, 15)):
+    for environment, version in ((second, 14), (last, 15), ({}, 16), (last, 16), ({}, 16)):
         for node in nodes:
             restart(node, environment)
             assert ask(node, "GET", "/metadata-version")["version"] == version

@@ -1,6 +1,5 @@
 """A queue keeps its promises to a one-slot worker that accepts a job and gets the next in one request (Q7, Q8)."""
 
-import asyncio
 import logging
 import threading
 from contextlib import closing
@@ -10,7 +9,6 @@ from yarl import URL
 
 from kraft_log.core.queues import job_locks
 from kraft_log.core.queues.ref_texts import written_ref
-from tests.api.http.harness.real_groups import group_cluster
 from tests.python.harness.both_clients import configure
 from tests.python.harness.watching_proxy import WatchingProxy
 from tests.waiting import wait_until
@@ -185,22 +183,3 @@ def test_an_accept_that_overtakes_a_renewal_is_no_lost_lock(
     assert (done, warnings()) == (("abc", 3), [])
     assert renewed_by_acquires(proxy).startswith("bc")
     assert [failure["receipt"] for failure in late_renewals[-1].response["failures"]] == receipts
-
-
-async def test_below_metadata_version_16_the_worker_renews_each_lock_itself(connect, tmp_path, monkeypatch):
-    monkeypatch.setattr("metadata.deciding.controller.LATEST_METADATA_VERSION", 15)
-    renewals_counts = []
-
-    def count_renewals(_):
-        renewals = [exchange for exchange in proxy.exchanges if exchange.request.get("renew") and exchange.response]
-        renewals_counts.append(len(renewals))
-
-    async with group_cluster(tmp_path, size=1) as api:
-        await api.ready("jobs", 1)
-        await api.produce("jobs", 0, *"abc")
-        assert api.cluster.running_nodes[0].image.cluster_metadata_version == 15
-        with closing(WatchingProxy(URL(api.cluster.url("/")).port)) as proxy:
-            actions = dict.fromkeys("abc", count_renewals)
-            assert await asyncio.to_thread(work_until, "c", connect(proxy.address), ["jobs"], **actions) == ("abc", 3)
-    assert [texts_in(exchange) for exchange in proxy.exchanges if is_combined(exchange)] == ["b", "c"]
-    assert (renewed_by_acquires(proxy), renewals_counts) == ("", [1, 2, 3])

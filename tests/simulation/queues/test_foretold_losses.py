@@ -2,8 +2,6 @@
 
 import pytest
 
-from metadata import features
-from metadata.image import LATEST_METADATA_VERSION
 from tests.simulation.queues.sites import scenario
 
 C = "/v3/clusters/-"
@@ -113,18 +111,3 @@ async def test_jobs_of_transactions_are_counted_as_an_upper_bound(site):
         assert "mails will lose up to 2 unfinished jobs" in refused.stderr, refused
     deleted = await site.cluster.kraft("group", "delete", "mails", says_yes=False)
     assert "mails has up to 2 unfinished jobs" in deleted.stderr, deleted
-
-
-def test_a_coordinator_of_the_previous_release_makes_the_jobs_unknown_at_once(monkeypatch):
-    async def play(site):
-        await site.create("jobs", 2, "-c retention.ms=-1")
-        await site.run("group seek mails --to start -t jobs --queue")
-        monkeypatch.setattr(features, "LISTED_READERS", LATEST_METADATA_VERSION + 1)
-        began_s = site.cluster.loop.time()
-        deletion = {"changes": [{"method": "DELETE", "path": f"{C}/topics/jobs"}]}
-        _, jobs = (await site.must("POST", "/changes:preview", deletion))["consequences"]
-        assert site.cluster.loop.time() - began_s < 1
-        assert (jobs["counts"], jobs["needs_confirmation"]) == ({"unfinished_jobs": None}, True)
-        assert "runs the previous release" in jobs["sentence"]
-
-    scenario()(play)()

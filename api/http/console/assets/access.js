@@ -121,7 +121,7 @@ export function open(root, route) {
   function showControl(state) {
     for (const [mode, made] of modeButtons) made.ariaPressed = String(mode === state.control);
     show(meaning, MEANINGS[state.control]);
-    const { super_users = [], login_methods = ["password"] } = state; // an older node names neither
+    const { super_users, login_methods } = state;
     loginMethods = login_methods;
     loginButton.hidden = login.get().user !== null;
     control.hidden = false;

@@ -77,19 +77,13 @@ export function showHealthIn(place) {
 }
 
 /** The name and severity of a message's condition, and a link to its runbook at a node that responds. */
-function conditionLine({ name, severity, message, recipe }) {
+function conditionLine({ name, severity, subject, recipe }) {
   const [, page] = /^docs\/([\w/-]+\.md(#[\w-]+)?)$/.exec(recipe) ?? [];
   const runbook =
     page && element("a", { href: `${connection.get().node ?? HOME}/console/manual/${page}` }, "Open the runbook");
-  return element("small", { class: "condition" }, element("b", {}, name), ` (${severity}) `, runbook, groupLink(name, message));
-}
-
-/** A link to the group that a notice about groups names first. A name with escapes, or one that was cut, gets none. */
-function groupLink(condition, message) {
-  const quoted = /^(?:[\w ]* )?groups? (?:'([^'\\]{1,254})'|"([^"\\]{1,254})")/.exec(message);
-  const group = quoted?.[1] ?? quoted?.[2];
-  const isOfGroup = condition.startsWith("group_") && group !== undefined;
-  return isOfGroup && [" · ", element("a", { href: groupAddress(group) }, "Open the group")];
+  const isOfGroup = name.startsWith("group_") && subject !== undefined;
+  const group = isOfGroup && [" · ", element("a", { href: groupAddress(subject) }, "Open the group")];
+  return element("small", { class: "condition" }, element("b", {}, name), ` (${severity}) `, runbook, group);
 }
 
 /** Returns `fold(notices)`, which folds all but the first notices. The fold stays open and focused as they change. */

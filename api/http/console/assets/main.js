@@ -15,11 +15,6 @@ import { errorNotice, notice } from "./notices.js";
 import { forgetLogin, learnNodes, login, logIn, logOut } from "./request.js";
 import { repeat } from "./store.js";
 
-const ALIASES = new Map([
-  ["", "overview"],
-  ["messages", "topics"],
-  ["cluster", "nodes"],
-]); // as in console_files.py
 const LEARN_EVERY_MS = 30_000;
 
 const root = document.getElementById("page");
@@ -32,7 +27,7 @@ function nameIn({ origin, pathname }) {
   const address = `${origin}${pathname}/`;
   if (!address.startsWith(pageAddress(""))) return null;
   const name = address.slice(pageAddress("").length).replace(/\/+$/, "");
-  return ALIASES.get(name) ?? name;
+  return name || "overview";
 }
 
 const route = {

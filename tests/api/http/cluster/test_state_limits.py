@@ -42,7 +42,7 @@ def fill(node, host, ratio):
 
 
 def warnings(node):
-    return {condition.label: text for condition, text in node.health().findings if "memory" in text}
+    return {condition.label: text for condition, text, _ in node.health().findings if "memory" in text}
 
 
 def consumer_joining(group_id, epoch=0):

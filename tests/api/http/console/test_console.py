@@ -67,7 +67,7 @@ def files_named_in(page, address):
 PATHS = {
     "/console": 200,
     "/console/": 200,
-    "/console/messages?topic=orders": 200,
+    "/console/topics?topic=orders": 200,
     "/console/topics/orders": 404,
     "/console/topics/a.b/c.js": 404,
     "/console/table": 404,
@@ -90,7 +90,7 @@ async def test_every_page_address_gives_the_page(api, path, status):
     assert "unsafe" not in policy
 
 
-@pytest.mark.parametrize("path", ["/console", "/console/messages?topic=orders", "/console/docs"])
+@pytest.mark.parametrize("path", ["/console", "/console/topics?topic=orders", "/console/docs"])
 async def test_the_page_names_all_modules_at_once_and_browsers_keep_them(api, path):
     """None waits until another one has been read, and the next visit takes one request."""
     named = files_named_in(await api("GET", path), path)

@@ -231,7 +231,7 @@ async def test_a_request_for_another_product_is_refused_with_the_setting(api, cl
 def notices(api):
     reporter = api.cluster.running_nodes[0].reporter
     findings = reporter.health(reporter.survey()).findings
-    return [text for condition, text in findings if condition is Condition.GROUP_NOT_COMMITTED]
+    return [text for condition, text, _ in findings if condition is Condition.GROUP_NOT_COMMITTED]
 
 
 @pytest.mark.ci

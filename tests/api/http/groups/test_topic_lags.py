@@ -48,7 +48,7 @@ def lines(answer):
 
 async def take_samples(api, at_ms):
     for node in api.cluster.nodes:
-        await node.node.coordinators.standstill_watch.take_round()
+        await node.node.coordinators.lag_watch.take_round()
         await node.http._app[LAG_HISTORY].take_samples(at_ms)
 
 
@@ -94,7 +94,7 @@ async def test_beyond_the_bounds_the_largest_lags_have_a_history_and_all_show_th
     monkeypatch.setattr(topic_lags, "REFRESHED_MAX", 1)
     await take_samples(api, SystemClock().wall_ms())
     before = lines(await lags(api, "topic=u"))[0][2]
-    watch = api.cluster.running_nodes[api.coordinator("a") - 1].coordinators.standstill_watch
+    watch = api.cluster.running_nodes[api.coordinator("a") - 1].coordinators.lag_watch
     monkeypatch.setattr(watch, "take_round", lambda: asyncio.sleep(0, 1.0))
     await api.produce("u", 0, "x")
     found = (await lags(api, "group=a&seconds=3600"))["data"]

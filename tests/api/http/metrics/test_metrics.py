@@ -257,7 +257,7 @@ async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
     await api("POST", "/v3/clusters/-/share-groups/q/records:acquire", json={"topics": ["orders"]})
     await api.cluster.members[api.coordinator("q")].node.shares.coordinator.watch()
     for _ in range(2):
-        await api.cluster.members[api.coordinator("g")].node.coordinators.standstill_watch.take_round()
+        await api.cluster.members[api.coordinator("g")].node.coordinators.lag_watch.take_round()
     found = await scraped_with_lags(api, 1)
     served = names_of(found, "", but="?")
     served |= {

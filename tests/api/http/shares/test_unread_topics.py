@@ -38,7 +38,7 @@ async def expect_notices(nodes, queue, count):
     """Take a round at the coordinator, wait until each node reports so many notices for the queue, and return them."""
 
     def of_queue(findings):
-        return [text for kind, text in findings if kind is Condition.JOBS_UNREAD and repr(queue.name) in text]
+        return [text for kind, text, _ in findings if kind is Condition.JOBS_UNREAD and repr(queue.name) in text]
 
     running = nodes.cluster.running_nodes
     for node in running:

@@ -166,7 +166,7 @@ async def test_the_metadata_version_is_a_feature_that_rises(last_version):
         return [one.max_version_level for one in answer.finalized_features]
 
     answer = await update_features(client, 2, validate_only=True, kraft_metadata_version=LATEST_METADATA_VERSION)
-    assert (answer.error_code, (await finalized())[0]) == (ErrorCode.NONE, 15)
+    assert (answer.error_code, (await finalized())[0]) == (ErrorCode.NONE, 16)
     answer = await update_features(client, 2, validate_only=True, kraft_metadata_version=13)
     assert answer.error_code == ErrorCode.INVALID_UPDATE_VERSION
     assert "no way back" in answer.error_message

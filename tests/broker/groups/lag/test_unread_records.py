@@ -119,7 +119,7 @@ async def test_records_in_remote_storage_wait_and_are_not_downloaded(tmp_path, m
         await site.create(retention_ms="-1")
         await site.write(aged(9, 8, 7))
         await site.commit("early", 0)
-        await site.node.coordinators.standstill_watch.take_round()
+        await site.node.coordinators.lag_watch.take_round()
         await site.configure(**TIERED)
         await site.free()
         monkeypatch.setattr(type(site.replica().store), "read", None)
@@ -132,7 +132,7 @@ async def test_records_in_remote_storage_wait_and_are_not_downloaded(tmp_path, m
 async def test_a_jump_of_the_wall_clock_stalls_nothing(site, monkeypatch):
     await site.write(aged(0))
     await site.commit("g", 0)
-    await site.node.coordinators.standstill_watch.take_round()
+    await site.node.coordinators.lag_watch.take_round()
     wall_ms = SystemClock.wall_ms
     monkeypatch.setattr(SystemClock, "wall_ms", lambda clock: wall_ms(clock) + 5 * HOUR_MS)
     assert (await site.http("GET", "/consumer-groups/g/lag-summary"))["stalled_ms"] < HOUR_MS
@@ -142,7 +142,7 @@ async def test_a_jump_of_the_wall_clock_stalls_nothing(site, monkeypatch):
 async def test_only_a_new_first_record_costs_a_read_and_a_scrape_costs_nothing(
     tmp_path, counts, monkeypatch, partitions
 ):
-    monkeypatch.setattr(watch.StandstillWatch, "run", lambda _: asyncio.Event().wait())  # the test takes the rounds
+    monkeypatch.setattr(watch.LagWatch, "run", lambda _: asyncio.Event().wait())  # the test takes the rounds
     async with running_site(tmp_path / "site") as site:
         await site.create(partitions=partitions)
         replicas = [site.replica(partition=index) for index in range(partitions)]
@@ -156,7 +156,7 @@ async def test_only_a_new_first_record_costs_a_read_and_a_scrape_costs_nothing(
             await work()
             return counts["reads"], counts["FindUnread"]
 
-        take_round = site.node.coordinators.standstill_watch.take_round
+        take_round = site.node.coordinators.lag_watch.take_round
         calls = -(-partitions // 500)
         reads, _ = await cost_of(take_round)
         assert reads == partitions

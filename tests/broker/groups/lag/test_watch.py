@@ -29,7 +29,7 @@ class Scene:
         self.site = site
         self.node = site.node
         self.kafka = kafka
-        self.watch = site.node.coordinators.standstill_watch
+        self.watch = site.node.coordinators.lag_watch
         self.ahead_ms = 0
 
     def __getattr__(self, name):
@@ -78,7 +78,7 @@ class Scene:
 
 @pytest.fixture
 async def scene(tmp_path, monkeypatch):
-    monkeypatch.setattr(watch.StandstillWatch, "run", lambda _: asyncio.Event().wait())
+    monkeypatch.setattr(watch.LagWatch, "run", lambda _: asyncio.Event().wait())
     monkeypatch.setattr(unread_records, "READING_S", 60)
     async with running_site(tmp_path / "site") as site:
         await site.create()

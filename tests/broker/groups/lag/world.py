@@ -6,7 +6,7 @@ from msgspec import msgpack
 
 from broker.groups.consumer_protocol import encode_assignment
 from broker.groups.lag.standstill import Unread
-from broker.groups.lag.watch import StandstillWatch
+from broker.groups.lag.watch import LagWatch
 from broker.groups.offsets import TopicPartition
 from tests.broker.groups.conversation import Conversation
 
@@ -81,7 +81,7 @@ class World:
     def move_coordinator(self):
         self._shard = Shard(self.talk)
         self.on_last_leave = []
-        self.watch = StandstillWatch(self, self, self._brokers)
+        self.watch = LagWatch(self, self, self._brokers)
         self.watch.unread_records = self
 
     # ---- the consumer
