@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
 from msgspec import Struct
 
 from kraft_log._durations import in_seconds
+from kraft_log._hidden_locals import methods_hide_locals
 from kraft_log.client import Client
 from kraft_log.core import vitals
 from kraft_log.core.access import redirection
@@ -28,12 +29,12 @@ from kraft_log.core.databases.access import call_as_main, database_of, link_of, 
 from kraft_log.core.databases.database import in_thread
 from kraft_log.core.databases.dialects import check_dialect
 from kraft_log.core.databases.places import Place
-from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.inbox.attempts import Attempts, Failure, Work
 from kraft_log.core.inbox.handlers import Handler
 from kraft_log.core.inbox.runner import Plan, Runner, why_stopped
 from kraft_log.core.inbox.store import Store
 from kraft_log.core.inbox.tables import POSITIONS, TABLES
+from kraft_log.core.inbox.transactions import split_sessionmaker
 from kraft_log.core.queues.handlers import enable_log
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.blocking_runtime import run
@@ -79,6 +80,8 @@ class Inbox:
     ) -> None:
         """`database` is an `Engine` or `AsyncEngine` of SQLAlchemy, or one of Django's, such as `django.db.connection`.
 
+        A `sessionmaker` or `async_sessionmaker` also works, and gives the handlers its sessions with their listeners.
+
         `name` is the inbox's name in its tables, and that of its consumer group. A record that fails is retried once
         after each of the `retry_delays_s`. A handler fails if it runs longer than `time_limit_s`. A partition stops
         while it has `max_parked` parked records. The default `client` is a `Client()` that is created at its first use.
@@ -92,7 +95,8 @@ class Inbox:
         if isinstance(retry_delays_s, str) or not hasattr(retry_delays_s, "__iter__"):
             raise TypeError(f"retry_delays_s must be a list such as [1, 10, 60], not {retry_delays_s!r}")
         delays_s = [_checked_seconds("retry_delays_s", delay, least=0) for delay in retry_delays_s]
-        self._database = database_of(database)
+        engine, self._sessionmaker = split_sessionmaker(database)
+        self._database = database_of(engine)
         self._place = Place(self._database, POSITIONS.name)
         self._handlers: dict[str, Handler] = {}
         limit_s = _checked_seconds("time_limit_s", time_limit_s, least=0.01)
@@ -115,7 +119,7 @@ class Inbox:
             raise TypeError(f"on needs the name of a topic, as in @inbox.on('orders', Order), not {topic!r}")
 
         def register(function: F) -> F:
-            handler = Handler(function, model, takes_list=many, is_async=self._database.is_async)
+            handler = Handler(function, model, self._sessionmaker, takes_list=many, is_async=self._database.is_async)
             if topic in self._handlers:
                 raise ValueError(
                     f"the inbox {self._plan.name} has a handler for {topic} already: give one handler a union of events"

@@ -17,7 +17,9 @@ _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_O
 
 
 class Handler:
-    def __init__(self, function: Callable[..., object], model: Any, *, takes_list: bool, is_async: bool) -> None:
+    def __init__(
+        self, function: Callable[..., object], model: Any, sessionmaker: Any, *, takes_list: bool, is_async: bool
+    ) -> None:
         """Raise TypeError for a function or a model with which every record would fail."""
         _check_kind(function, is_async=is_async)
         signature = signature_of(function, follow_wrapped=False)
@@ -29,6 +31,7 @@ class Handler:
             raise TypeError("a handler must take (tx, event), or (tx, event, record)") from None
         decoder_of(model)
         self.takes_list = takes_list
+        self.sessionmaker = sessionmaker
         self._function = function
         self._model = model
         self._is_async = is_async

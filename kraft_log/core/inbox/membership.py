@@ -98,7 +98,8 @@ class Membership:
             self._assign(frozenset())
             run(self._instance.delete())
         elif not self._has_left.is_set():
-            self._problems.note("group", "it can't reach its group, and retries", error, is_usual=True)
+            is_usual = not isinstance(error, Refused)
+            self._problems.note("group", "it can't reach its group, and retries", error, is_usual=is_usual)
 
     async def _beat(self) -> None:
         instance = self._instance
@@ -142,11 +143,12 @@ class Membership:
         self._on_change()
 
     def note_start(self, partition: Partition, offset: int | None) -> None:
-        """Log it if the stored offset is behind that of the group, which follows the database."""
-        if (offset or 0) < (reached := self._committed.get(partition, 0)):
+        """Log it if the stored offset is behind the last one that this instance or the group knows."""
+        reached = max(self._committed.get(partition, 0), self.offsets.pop(partition, 0))
+        if (offset or 0) < reached:
             log.warning(
-                "inbox %s: %s-%d is read again from %s, although its group had reached offset %d. That is expected "
-                "after a restore of the database, a reset of the inbox, or a seek of its group.",
+                "inbox %s: %s-%d is read again from %s, although offset %d had been reached. That is expected after a "
+                "restore of the database, a reset or resume of the inbox, or a seek of its group.",
                 self._name,
                 *partition,
                 "its oldest record" if offset is None else f"the stored offset {offset}",

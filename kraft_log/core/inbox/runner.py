@@ -140,7 +140,9 @@ class Runner:
             except Exception as error:  # the drivers' errors have no common base
                 if ends is not None or isinstance(error, BlockingUseError):
                     raise
-                self._problems.note("database", "it can't use its database, and retries", error)
+                # The first failure may only be that of a connection which has ended while it was idle.
+                text = "it can't use its database, and retries"
+                self._problems.note("database", text, error, is_usual=pause_s == FIRST_PAUSE_S)
                 self._look_due_s = -math.inf
                 self._sleep(pause_s)
                 pause_s = min(2 * pause_s, PAUSE_S_MAX)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 
 from kraft_log.core.databases.with_django import DjangoLink
 
@@ -36,14 +36,23 @@ class Transaction(NamedTuple):
     """Sends the handler's pending writes, so that their errors are those of its own record."""
 
 
+def split_sessionmaker(given: Any) -> tuple[Any, Any]:
+    """Return the engine of a `sessionmaker` with that maker, or else what was given with None."""
+    if not {"sessionmaker", "async_sessionmaker"} & {kind.__name__ for kind in type(given).__mro__}:
+        return given, None
+    if given.kw.get("bind") is None or given.kw.get("binds"):
+        raise ValueError("the sessionmaker must be bound to exactly one engine, because a handler has one transaction")
+    return given.kw["bind"], given
+
+
 @contextlib.contextmanager
-def transaction(database: Database, link: Link, time_limit_s: float) -> Iterator[Transaction]:
-    """Commit at the end of the block, or roll back if it raises."""
+def transaction(database: Database, link: Link, time_limit_s: float, sessionmaker: Any) -> Iterator[Transaction]:
+    """Commit at the end of the block, or roll back if it raises. Without a `sessionmaker`, a session is a plain one."""
     is_in_test = database.is_in_test
     if isinstance(link, DjangoLink):
         block = _of_django(link, is_in_test=is_in_test)
     else:
-        block = _of_sqlalchemy(link, is_async=database.is_async)
+        block = _of_sqlalchemy(link, sessionmaker, is_async=database.is_async)
     with block as opened:
         if link.dialect == "postgresql" and not is_in_test:
             if level := _isolation_level(link):
@@ -148,10 +157,11 @@ def _of_django(link: Link, *, is_in_test: bool) -> Iterator[Transaction]:
 
 
 @contextlib.contextmanager
-def _of_sqlalchemy(link: Link, *, is_async: bool) -> Iterator[Transaction]:
-    from sqlalchemy.orm import Session
-
-    session: Any = Session(link.connection)
+def _of_sqlalchemy(link: Link, sessionmaker: Any, *, is_async: bool) -> Iterator[Transaction]:
+    tx = _new_session(link.connection, sessionmaker, is_async=is_async)
+    session = tx.sync_session if is_async else tx
+    commit = session.commit
+    close = session.close
     for name in ("commit", "rollback", "close"):
         setattr(session, name, _refuse_to_end)
 
@@ -165,19 +175,25 @@ def _of_sqlalchemy(link: Link, *, is_async: bool) -> Iterator[Transaction]:
         session.connection()
         if link.dialect == "sqlite" and not driver.in_transaction:
             link.execute("BEGIN IMMEDIATE")
-        yield Transaction(_async_form(session) if is_async else session, after_call)
-        Session.commit(session)
+        yield Transaction(tx, after_call)
+        commit()
     finally:
-        Session.close(session)
+        close()
         link.connection.rollback()  # after a failed commit
         if link.dialect == "sqlite" and driver.in_transaction:  # SQLite keeps a transaction whose commit has failed
             link.connection.connection.dbapi_connection.rollback()
 
 
-def _async_form(session: Any) -> Any:
+def _new_session(connection: Any, sessionmaker: Any, *, is_async: bool) -> Any:
+    if not is_async:
+        from sqlalchemy.orm import Session
+
+        return (sessionmaker or Session)(bind=connection)
     from sqlalchemy.ext.asyncio import AsyncSession
 
-    return AsyncSession(sync_session_class=cast("Any", lambda **_: session))
+    tx = (sessionmaker or AsyncSession)()
+    tx.sync_session.bind = connection
+    return tx
 
 
 def _refuse_to_end(*_: object, **__: object) -> NoReturn:

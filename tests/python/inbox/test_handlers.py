@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import pytest
 import sqlalchemy as sa
 from sqlalchemy import orm
-from sqlalchemy.ext.asyncio import create_async_engine
+from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 
 from kraft_log.inbox import Inbox
 from tests.python.inbox.shops import note, parked
@@ -51,6 +51,35 @@ def test_a_test_gives_a_handler_an_event_without_a_cluster():
     engine.dispose()
 
 
+@pytest.mark.parametrize("is_async", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_handler_gets_the_session_of_a_sessionmaker_whose_listeners_share_the_transaction(sqlite_engine, is_async):
+    class AuditedSession(orm.Session):
+        pass
+
+    async def main():
+        engine = create_async_engine(sqlite_engine.url.set(drivername="sqlite+aiosqlite"))
+        inbox = Inbox(async_sessionmaker(engine, sync_session_class=AuditedSession), "billing")
+
+        @inbox.on("payments", int)
+        async def book(tx, cents):
+            tx.add(Account(id=1, cents=cents))
+            await (await tx.connection()).execute(sa.text("SELECT 1"))
+
+        await inbox.ahandle("payments", 250)
+        await engine.dispose()
+
+    sa.event.listen(AuditedSession, "before_commit", lambda session: session.add(Account(id=2, cents=-250)))
+    Base.metadata.create_all(sqlite_engine)
+    if is_async:
+        asyncio.run(main())
+    else:
+        inbox = Inbox(orm.sessionmaker(sqlite_engine, class_=AuditedSession), "billing")
+        inbox.on("payments", int)(lambda tx, cents: tx.add(Account(id=1, cents=cents)))
+        inbox.handle("payments", 250)
+    with sqlite_engine.connect() as connection:
+        assert connection.exec_driver_sql("SELECT * FROM accounts").all() == [(1, 250), (2, -250)]
+
+
 async def wait(*_):
     pass
 
@@ -86,6 +115,7 @@ def test_a_handler_whose_code_does_not_run_fails(sqlite_engine):
     "mistake",
     [
         lambda engine: Inbox(engine, ""),
+        lambda engine: Inbox(orm.sessionmaker(engine, binds={Account: engine}), "billing"),
         lambda engine: Inbox("sqlite://", "billing"),
         lambda engine: Inbox(engine, "billing", retry_delays_s=5),
         lambda engine: Inbox(engine, "billing", retry_delays_s=[float("nan")]),

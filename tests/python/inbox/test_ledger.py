@@ -55,7 +55,7 @@ def run_with_position_apart(self, work, run=attempts.Attempts.run):
     outcome = run(self, work._replace(begin=lambda _: None, end=lambda *_: None))
     if isinstance(outcome, attempts.Failure):
         return outcome
-    time.sleep(0.05)  # a slow link
+    time.sleep(2)  # so that a kill that follows new rows in the ledger comes between the two transactions
     return outcome[0], self.write(lambda execute: work.begin(execute) or work.end(execute, outcome[0]))
 
 if variant == "position apart":
@@ -220,5 +220,5 @@ def test_each_event_is_applied_once_or_parked_and_each_key_is_in_order():
 @pytest.mark.long
 def test_the_ledger_finds_a_position_that_is_stored_in_a_transaction_of_its_own():
     pytest.importorskip("psycopg")
-    violations = run_through(4 * ["kill instance"], 10_000, {}, "position apart")
+    violations = run_through(2 * ["kill instance"], 1500, {}, "position apart")
     assert any("took effect 2 times" in violation for violation in violations)

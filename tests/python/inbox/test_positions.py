@@ -8,11 +8,11 @@ import threading
 import pytest
 import sqlalchemy as sa
 
-from kraft_log import Refused
+from kraft_log import Refused, testing
 from kraft_log.core.inbox import membership
 from kraft_log.inbox import Inbox, add_tables, tables_sql
 from kraft_log.outbox import Outbox
-from tests.python.inbox.shops import note, parked, running
+from tests.python.inbox.shops import Shop, note, parked, running
 from tests.waiting import wait_until
 
 
@@ -308,3 +308,22 @@ def test_a_stop_lets_the_running_transaction_commit(sqlite_shop):
     shop.send("a1")
     assert shop.inbox(lambda tx, event: stop.set() or note(tx, event)).run(stop=stop) == 1
     assert (shop.notes(), lag(shop)) == ("a1", 0)
+
+
+@pytest.mark.regression
+def test_an_offline_partition_holds_up_no_other(sqlite_engine):
+    with testing.cluster(3) as cluster, cluster.client() as kraft:
+        kraft.create_topic("orders", partitions=3, replicas=1)
+        shop = Shop(sqlite_engine, kraft, "orders")
+        for partition in range(3):
+            shop.send(f"a{partition}", partition=partition)
+        inbox = shop.inbox()
+        inbox.drain()
+        shop.send("b0", partition=0)
+        cluster.kill(kraft.api.list_replicas("orders", 0)["data"][0]["broker_id"])
+        with running(inbox):
+            for event in ("c1", "d1"):
+                shop.send(event, partition=1)
+                wait_until(lambda event=event: shop.notes().endswith(event))
+            cluster.mend()
+            wait_until(lambda: shop.notes().endswith("c1 d1 b0"))
