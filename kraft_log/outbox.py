@@ -33,7 +33,7 @@ from kraft_log.core.databases import tables
 from kraft_log.core.databases.access import call_as_main, database_of, link_of, with_blocking
 from kraft_log.core.databases.database import Access, Joined, Link, in_thread
 from kraft_log.core.databases.dialects import check_dialect
-from kraft_log.core.databases.own_connection import call_apart
+from kraft_log.core.databases.own_connection import OwnConnection, call_apart
 from kraft_log.core.outbox.eager_jobs import eager_status
 from kraft_log.core.outbox.inspection import missing_names, unread_tables
 from kraft_log.core.outbox.relay import Relay
@@ -227,10 +227,10 @@ class Outbox:
         row_id = _row_id(ref)
         link = self._database.callers_link() if tx is None else link_of(tx, self._database)
         if link is None:
-            return self._outcome_of(self._remove(row_id))
+            return self._outcome_of(self._remove(row_id, is_in_transaction=False))
         found = self._find_or_remove_in(link, row_id)
         if not self._joins_cancels:
-            committed = self._remove(row_id)
+            committed = self._remove(row_id, is_in_transaction=True)
             found = self._remove_uncommitted(link, row_id) if _is_uncommitted(found, committed) else committed
         return self._outcome_of(found)
 
@@ -245,25 +245,13 @@ class Outbox:
 
         found = await in_tx(self._find_or_remove_in)
         if not self._joins_cancels:
-            committed = await in_thread(self._database, lambda: self._remove(row_id))
+            committed = await in_thread(self._database, lambda: self._remove(row_id, is_in_transaction=True))
             found = await in_tx(self._remove_uncommitted) if _is_uncommitted(found, committed) else committed
         return await in_thread(self._database, lambda: self._outcome_of(found))
 
     def status(self) -> OutboxStatus:
         """Count the rows in the table, for monitoring."""
-        rows = self._store.counts()
-        unread = unread_tables(self._store)
-        ages_ms = [*(age_ms for _, _, age_ms in rows), *(table.oldest_age_ms for table in unread)]
-        counts = {status: count for status, count, _ in rows}
-        return OutboxStatus(
-            waiting_count=counts.get("waiting", 0) + counts.get("claimed", 0),
-            delayed_count=counts.get("delayed", 0),
-            failed_count=counts.get("refused", 0) + counts.get("in_doubt", 0),
-            blocked_count=counts.get("blocked", 0),
-            oldest_age_s=max([0, *ages_ms]) / 1000,
-            unread_counts={table.name: table.rows_count for table in unread},
-            needs_upgrade=bool(missing_names(self._store)),
-        )
+        return _status(self._store)
 
     async def astatus(self) -> OutboxStatus:
         """Do the same as `status`."""
@@ -335,7 +323,7 @@ class Outbox:
         store.cancel_uncommitted(row_id)
         return store.find(row_id)
 
-    def _remove(self, row_id: str) -> Found:
+    def _remove(self, row_id: str, *, is_in_transaction: bool) -> Found:
         """Remove a committed row outside the application's transaction, or wait until a relay has sent it."""
         began_s = monotonic()
 
@@ -350,7 +338,7 @@ class Outbox:
                     break
             return found
 
-        is_in_transaction = self._database.callers_link() is not None
+        # Requests that each wait for a second connection of the pool would wait for each other.
         return call_apart(self._database, remove_with) if is_in_transaction else remove_with(self._database)
 
     def _state_of(self, found: Found) -> JobStatus:
@@ -371,18 +359,11 @@ class Outbox:
         def watched_relay() -> None:
             self._database.prepare_loop()  # first, because Django's settings may name the cluster
             session = self._client._parts.lasting_session()
-            with vitals.probing(self._figures, lambda: run(session.ask(CALLS.list_clusters()))):
+            probed = Store(self._store.place, OwnConnection(self._database))  # each call has a time limit
+            with vitals.probing(lambda: _figures(probed), lambda: run(session.ask(CALLS.list_clusters()))):
                 self.relay(stop=stop, drain=drain)
 
         call_as_main(self._database, watched_relay)
-
-    def _figures(self) -> dict[str, float]:
-        status = self.status()
-        return {
-            "outbox_oldest_age_seconds": status.oldest_age_s,
-            "outbox_waiting_rows": status.waiting_count,
-            "outbox_failed_rows": status.failed_count,
-        }
 
     @property
     def _client(self) -> Client:
@@ -453,6 +434,31 @@ def add_tables(metadata: sqlalchemy.MetaData) -> None:
     Alembic's autogenerate misses the trigger, so end its migration with the statements of `tables_sql`.
     """
     tables.add_to_metadata(TABLES, metadata)
+
+
+def _status(store: Store) -> OutboxStatus:
+    rows = store.counts()
+    unread = unread_tables(store)
+    ages_ms = [*(age_ms for _, _, age_ms in rows), *(table.oldest_age_ms for table in unread)]
+    counts = {status: count for status, count, _ in rows}
+    return OutboxStatus(
+        waiting_count=counts.get("waiting", 0) + counts.get("claimed", 0),
+        delayed_count=counts.get("delayed", 0),
+        failed_count=counts.get("refused", 0) + counts.get("in_doubt", 0),
+        blocked_count=counts.get("blocked", 0),
+        oldest_age_s=max([0, *ages_ms]) / 1000,
+        unread_counts={table.name: table.rows_count for table in unread},
+        needs_upgrade=bool(missing_names(store)),
+    )
+
+
+def _figures(store: Store) -> dict[str, float]:
+    status = _status(store)
+    return {
+        "outbox_oldest_age_seconds": status.oldest_age_s,
+        "outbox_waiting_rows": status.waiting_count,
+        "outbox_failed_rows": status.failed_count,
+    }
 
 
 def _is_uncommitted(in_transaction: Found, afterwards_outside: Found) -> bool:

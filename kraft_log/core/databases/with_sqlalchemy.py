@@ -87,9 +87,8 @@ class SqlalchemyLink(Link):
     def check_rollback(self) -> None:
         if self.dialect != "sqlite":
             return
-        if not self.connection.in_nested_transaction():
-            _watch_savepoints(self.connection.engine)
-        elif self.connection.info.get(_HAS_BARE_SAVEPOINT):
+        _watch_savepoints(self.connection.engine)
+        if self.connection.in_nested_transaction() and self.connection.info.get(_HAS_BARE_SAVEPOINT):
             raise RuntimeError(
                 "this row would survive a rollback, because SQLite's driver has begun no transaction before the "
                 "savepoint. Write something before begin_nested, or let the engine's event 'begin' run BEGIN IMMEDIATE."

@@ -1,16 +1,20 @@
 """Finds what is wrong with an outbox's set-up: tables that lack an upgrade, and rows that no relay reads."""
 
+# ruff: noqa: S608 - statements are put together only from constants
+
 from __future__ import annotations
 
 import functools
 import logging
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kraft_log.core.databases.dialects import prefix_of
+from kraft_log.core.databases.dialects import as_parameter, prefix_of
 from kraft_log.core.databases.own_connection import call_apart
 from kraft_log.core.databases.places import identity_of
 from kraft_log.core.databases.tables import missing_parts
-from kraft_log.core.outbox.tables import TABLES
+from kraft_log.core.outbox.store import MAY_DRAW_NUMBERS
+from kraft_log.core.outbox.tables import REFUSALS_TABLE, ROWS_TABLE, TABLES
+from kraft_log.core.tracing import unsampled
 
 if TYPE_CHECKING:
     from collections.abc import Hashable, Iterator
@@ -39,6 +43,9 @@ _READABLE_SCHEMAS: Final[dict[Dialect, str]] = {
         GROUP BY nspname HAVING count(*) = 2 ORDER BY nspname""",
     "sqlite": "SELECT NULL FROM sqlite_master WHERE name = 'kraft_outbox'",
 }
+_GRANTED: Final = f"""
+    SELECT {MAY_DRAW_NUMBERS}, coalesce(bool_and(has_table_privilege(to_regclass(:refusals), action)), true)
+    FROM unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) AS action"""
 _DUE_ROWS: Final = """
     SELECT {index}, count(*), {now} - min(due_ms),
         {now} - coalesce((SELECT max(claimed_ms) FROM {schema}kraft_outbox_relay), 0)
@@ -58,6 +65,16 @@ def missing_names(store: Store) -> list[str]:
     return list(missing_parts(TABLES, store.place.database.dialect, store.prefix, store.access.read))
 
 
+def denied_names(store: Store) -> list[str]:
+    """Return the sequence and the table that a relay can do without, if its role may not use them."""
+    if store.place.database.dialect != "postgresql":
+        return []
+    prefix = as_parameter(store.prefix)
+    (granted,) = store.access.read(_GRANTED, {"table": prefix + ROWS_TABLE, "refusals": prefix + REFUSALS_TABLE})
+    names = (f"{ROWS_TABLE}_number_seq", REFUSALS_TABLE)
+    return [name for name, is_granted in zip(names, granted, strict=True) if not is_granted]
+
+
 def unread_tables(store: Store) -> list[UnreadTable]:
     """Look into the other schemas of the outbox's database, and into the application's other databases."""
     database = store.place.database
@@ -73,10 +90,11 @@ def unread_tables(store: Store) -> list[UnreadTable]:
 
 
 def _of_other(alias: str, dialect: Dialect, seen: set[Hashable], access: Access) -> list[UnreadTable]:
-    if (identity := identity_of(dialect, access.read)) in seen:
-        return []
-    seen.add(identity)
-    return list(_unread(dialect, access.read, f"{alias}:", own_prefix=None))
+    with unsampled():  # the context is a new one
+        if (identity := identity_of(dialect, access.read)) in seen:
+            return []
+        seen.add(identity)
+        return list(_unread(dialect, access.read, f"{alias}:", own_prefix=None))
 
 
 def _unread(dialect: Dialect, read: Execute, label: str, own_prefix: str | None) -> Iterator[UnreadTable]:

@@ -25,7 +25,7 @@ from kraft_log.core import vitals
 from kraft_log.core.databases.database import BlockingUseError
 from kraft_log.core.databases.own_connection import OwnConnection
 from kraft_log.core.outbox.bell import Bell
-from kraft_log.core.outbox.inspection import KEEPALIVE_MS, LOCKING_PROBLEM, missing_names, unread_tables
+from kraft_log.core.outbox.inspection import KEEPALIVE_MS, LOCKING_PROBLEM, denied_names, missing_names, unread_tables
 from kraft_log.core.outbox.paused_topics import PausedTopics
 from kraft_log.core.outbox.schema_versions import SchemaVersions
 from kraft_log.core.outbox.store import SETTINGS, Batch, Choice, Failure, Overview, SchemaReview, Store
@@ -71,6 +71,10 @@ TABLES_LOGGED_MAX: Final = 10
 _UPGRADE: Final = (
     "Until then, a key's rows may leave in the wrong order. Call Outbox.create_tables, or run Django's migrate or the "
     "SQL of tables_sql."
+)
+_GRANT: Final = (
+    "Grant it that. Without the sequence, delayed rows may leave in the wrong order. Without the table, a row that a "
+    "schema has refused waits for Outbox.retry."
 )
 _WRITER_UNKNOWN: Final = (
     "it may have been written: its batch has no outcome, and the cluster no longer knows the batch's writer, as after "
@@ -476,7 +480,9 @@ class Relay:
         if missing := missing_names(self._store):
             log.warning("the outbox's tables need an upgrade, because they lack %s. %s", ", ".join(missing), _UPGRADE)
         self._has_trigger = self._store.access is self._connection and TRIGGER.name not in missing
-        self._schemas.has_refusals_table = REFUSALS_TABLE not in missing
+        if denied := denied_names(self._store):
+            log.warning("the relay's role may not use %s. %s", " and ".join(denied), _GRANT)
+        self._schemas.has_refusals_table = REFUSALS_TABLE not in (*missing, *denied)
         if is_first and (advice := database.locking_advice()):
             log.warning("%s %s", LOCKING_PROBLEM, advice)
         if unread := unread_tables(self._store):

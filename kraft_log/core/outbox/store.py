@@ -26,7 +26,7 @@ from kraft_log.core.databases.places import Place
 from kraft_log.core.databases.tables import create_missing
 from kraft_log.core.outbox.eager_jobs import eager_status
 from kraft_log.core.outbox.rows import ClaimedRow, Details, decode_details
-from kraft_log.core.outbox.tables import FIRST_RELAY_ROW, FIRST_SEQUENCE, NEW_WRITER, ROWS_TABLE, TABLES
+from kraft_log.core.outbox.tables import FIRST_SEQUENCE, LOCK_RELAY_ROW, NEW_WRITER, ROWS_TABLE, TABLES
 from kraft_log.records import to_bytes
 
 if TYPE_CHECKING:
@@ -78,8 +78,10 @@ _LOOK: Final = f"""
 _DUE: Final = f"""
     SELECT number, due_ms FROM {{schema}}kraft_outbox WHERE status = 'delayed' AND due_ms <= {{now}}
     ORDER BY due_ms, number LIMIT {ROWS_MAX}"""
+_SEQUENCE: Final = "(SELECT CAST(pg_get_serial_sequence(:table, 'number') AS regclass))"
+MAY_DRAW_NUMBERS: Final = f"(SELECT has_sequence_privilege({_SEQUENCE}, 'USAGE, UPDATE'))"
 _NEXT_NUMBER: Final[dict[Dialect, str]] = {
-    "postgresql": "nextval((SELECT CAST(pg_get_serial_sequence(:table, 'number') AS regclass)))",
+    "postgresql": f"CASE WHEN {MAY_DRAW_NUMBERS} THEN nextval({_SEQUENCE}) ELSE number END",
     "sqlite": "(SELECT max(number) FROM kraft_outbox) + row_number() OVER (ORDER BY due_ms, number)",
 }
 _END_DELAYS: Final = f"""
@@ -239,7 +241,7 @@ class _Change(_Transaction):
 
     def __init__(self, link: Link, prefix: str) -> None:
         super().__init__(link, prefix)
-        (row,) = self.execute(FIRST_RELAY_ROW[link.dialect] + _LOCKED)
+        (row,) = self.execute(LOCK_RELAY_ROW[link.dialect] + _LOCKED)
         self.writer: str = row[0]
         self.sequence: int = row[1]
         self.claim: str | None = row[2]

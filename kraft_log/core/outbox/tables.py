@@ -22,16 +22,25 @@ NEW_WRITER: Final[dict[Dialect, str]] = {
     "postgresql": "'outbox-' || md5(CAST(gen_random_uuid() AS TEXT))",
     "sqlite": "'outbox-' || lower(hex(randomblob(16)))",
 }
-FIRST_RELAY_ROW: Final[dict[Dialect, str]] = {
-    dialect: f"""INSERT INTO {{schema}}kraft_outbox_relay AS relay (id, writer, sequence, claimed_ms)
-VALUES (1, {writer}, {FIRST_SEQUENCE}, 0)
+
+
+def _relay_row(condition: str) -> dict[Dialect, str]:
+    """Return the statement that draws the writer's name if there is none, so that each backup has that name."""
+    return {
+        dialect: f"""INSERT INTO {{schema}}kraft_outbox_relay AS relay (id, writer, sequence, claimed_ms)
+SELECT 1, {writer}, {FIRST_SEQUENCE}, 0 WHERE {condition}
 ON CONFLICT (id) DO UPDATE SET writer = coalesce(relay.writer, excluded.writer),
     claimed_ms = CASE WHEN relay.writer IS NULL THEN 0 ELSE relay.claimed_ms END"""
-    for dialect, writer in NEW_WRITER.items()
-}
-"""It draws the writer's name if there is none. So each backup has the name that later batches use."""
+        for dialect, writer in NEW_WRITER.items()
+    }
+
+
+LOCK_RELAY_ROW: Final = _relay_row("true")
+_FIRST_RELAY_ROW: Final = _relay_row("NOT EXISTS (SELECT 1 FROM {schema}kraft_outbox_relay WHERE writer IS NOT NULL)")
+"""It takes no lock on a relay's row, with which a migration could deadlock."""
 
 # A row with a key gets its final number at the commit, and so after all locks for which its transaction has waited.
+# - Other deferred checks may wait too. So the insert's event only queues an update's event, which comes after them.
 # - The row is found by its place, because an index would make SERIALIZABLE transactions fail.
 # - A row with a number that the sequence has not reached comes from a dump, and keeps that number.
 # - A transaction that notifies can't be prepared for a two-phase commit. `bell.py` explains the lock.
@@ -39,9 +48,12 @@ _AT_COMMIT: Final = f"""
 DECLARE
     own_table text = CAST(TG_RELID AS regclass);
 BEGIN
-    IF NEW.key IS NOT NULL
-        AND NEW.number <= pg_sequence_last_value(CAST(pg_get_serial_sequence(own_table, 'number') AS regclass)) THEN
+    IF TG_OP = 'UPDATE' THEN
         EXECUTE 'UPDATE ' || own_table || ' SET number = DEFAULT WHERE ctid = $1' USING NEW.ctid;
+    ELSIF NEW.key IS NOT NULL
+        AND NEW.number <= pg_sequence_last_value(CAST(pg_get_serial_sequence(own_table, 'number') AS regclass)) THEN
+        EXECUTE 'UPDATE ' || own_table || ' SET key_hash = key_hash WHERE ctid = $1' USING NEW.ctid;
+        RETURN NULL;
     END IF;
     IF NOT pg_try_advisory_xact_lock_shared({BELL_LOCK}, CAST(TG_RELID AS int))
         AND (current_setting('max_prepared_transactions') = '0' OR current_query() ~* '^ *commit') THEN
@@ -64,8 +76,8 @@ TRIGGER: Final = Trigger(
 SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS {_without_semicolons(_AT_COMMIT)}""",
         "REVOKE ALL ON FUNCTION {schema}kraft_outbox_commit() FROM PUBLIC",
         "DROP TRIGGER IF EXISTS kraft_outbox_commit ON {schema}kraft_outbox",
-        """CREATE CONSTRAINT TRIGGER kraft_outbox_commit AFTER INSERT ON {schema}kraft_outbox INITIALLY DEFERRED
-FOR EACH ROW EXECUTE FUNCTION {schema}kraft_outbox_commit()""",
+        """CREATE CONSTRAINT TRIGGER kraft_outbox_commit AFTER INSERT OR UPDATE OF key_hash ON {schema}kraft_outbox
+INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION {schema}kraft_outbox_commit()""",
     ),
 )
 
@@ -113,7 +125,7 @@ TABLES: Final = (
             Column("claimed_ms", "number"),  # 0 while no relay has used the writer
             Column("schema_versions", "text", is_nullable=True),  # JSON: the version of each subject for this batch
         ),
-        first_row=FIRST_RELAY_ROW,
+        first_row=_FIRST_RELAY_ROW,
     ),
     Table(
         REFUSALS_TABLE,  # the rows of the first table that a schema has refused

@@ -9,7 +9,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scop
 
 from kraft_log import Unavailable
 from kraft_log.core.databases import tables
-from kraft_log.outbox import Outbox, add_tables
+from kraft_log.outbox import Outbox, add_tables, tables_sql
 from kraft_log.tasks import Queue
 from tests.python.harness.both_clients import values
 from tests.python.outbox.relays import AFTER_SEND, crash, relaying, send
@@ -111,6 +111,46 @@ def test_a_writer_needs_only_to_insert_and_takes_no_lock_for_existing_tables(pos
         outbox.create_tables()
         send(engine, outbox, "orders", "first", key="k")
     assert [row.value for row in Outbox(postgres_engine).waiting_rows()] == [b"first", b"last"]
+
+
+@pytest.mark.regression
+def test_a_relay_with_only_the_first_three_tables_sends_and_names_the_missing_grants(
+    postgres_engine, new_engine, kraft_client, topic, caplog
+):
+    owners = Outbox(postgres_engine)
+    owners.create_tables()
+    with postgres_engine.begin() as tx:
+        tx.exec_driver_sql(
+            "CREATE ROLE relay LOGIN; GRANT USAGE ON SCHEMA public TO relay;"
+            "GRANT ALL ON kraft_outbox, kraft_outbox_jobs, kraft_outbox_relay TO relay"
+        )
+    send(postgres_engine, owners, topic, "1", schema=True)
+    send(postgres_engine, owners, topic, "delayed", delay_s=0.001)
+    Outbox(new_engine(postgres_engine.url.set(username="relay")), client=kraft_client).relay(drain=True)
+    assert (values(kraft_client.read(topic)), len(owners.failed_rows())) == (["delayed"], 1)
+    assert "may not use kraft_outbox_number_seq and kraft_outbox_refusals" in caplog.text
+
+
+@pytest.mark.regression
+def test_a_cancel_in_a_transaction_needs_no_second_connection_of_the_pool(postgres_engine, new_engine):
+    engine = new_engine(postgres_engine.url, pool_size=1, max_overflow=0, pool_timeout=1)
+    outbox = Outbox(engine)
+    outbox.create_tables()
+    (row_id,) = send(engine, outbox, "jobs", "tea")
+    with engine.begin() as tx:
+        outbox.cancel(f"jobs:outbox:{row_id}", tx=tx)
+    assert outbox.waiting_rows() == []
+
+
+@pytest.mark.regression
+def test_the_migration_does_not_wait_for_the_row_of_a_relay(postgres_engine):
+    Outbox(postgres_engine).create_tables()
+    with postgres_engine.connect() as relay, postgres_engine.begin() as migration:
+        relay.exec_driver_sql("UPDATE kraft_outbox_relay SET claim = NULL")
+        migration.exec_driver_sql("SET LOCAL lock_timeout = '1s'")
+        for statement in tables_sql("postgresql").split(";")[:-1]:
+            migration.execute(sa.text(statement))
+    assert not Outbox(postgres_engine).status().needs_upgrade
 
 
 @pytest.mark.regression

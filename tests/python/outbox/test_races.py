@@ -8,6 +8,7 @@ import pytest
 import sqlalchemy as sa
 
 from kraft_log.outbox import Outbox
+from tests.waiting import wait_until
 
 THREADS = 6
 KEYS = 4
@@ -58,6 +59,24 @@ def test_the_last_record_of_each_key_equals_its_row(postgres_engine, kraft_clien
             with engine.connect() as tx:
                 stored = dict(tx.execute(sa.text("SELECT id, price FROM products WHERE price > 0")).all())
             assert ({int(record.key): record.json() for record in records}, len(records)) == (stored, count)
+
+
+@pytest.mark.ci
+def test_a_wait_in_a_deferred_check_comes_before_the_rows_number(postgres_engine):
+    outbox = Outbox(postgres_engine)
+    outbox.create_tables()
+    with postgres_engine.begin() as tx:
+        tx.exec_driver_sql(TABLES)
+    with ThreadPoolExecutor(1) as pool, postgres_engine.connect() as waiter, postgres_engine.connect() as holder:
+        holder.exec_driver_sql("SELECT 1 FROM products WHERE id = 0 FOR UPDATE")
+        outbox.send(holder, "products", "of the holder", key="0")
+        outbox.send(waiter, "products", "of the waiter", key="0")
+        waiter.exec_driver_sql("INSERT INTO reviews VALUES (0)")
+        committing = pool.submit(waiter.commit)
+        wait_until(lambda: holder.exec_driver_sql("SELECT count(*) FROM pg_locks WHERE NOT granted").scalar())
+        holder.commit()
+        committing.result()
+    assert [row.value for row in outbox.waiting_rows()] == [b"of the holder", b"of the waiter"]
 
 
 @pytest.mark.regression
