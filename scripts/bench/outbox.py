@@ -1,8 +1,9 @@
-"""Jobs that commit with the application's transaction: Kraft's outbox beside Procrastinate, on the same PostgreSQL.
+"""Jobs that commit with the application's transaction: Kraft's outbox beside its peers, on the same PostgreSQL.
 
-Both insert through SQLAlchemy and psycopg, and run empty async tasks in one worker. PostgreSQL and the node have their
-default durability. Procrastinate is measured if `--procrastinate` names a Python that has procrastinate 3.12,
-psycopg[binary] and sqlalchemy.
+All sides insert through SQLAlchemy and psycopg, and run empty async tasks in one worker. PostgreSQL and the node have
+their default durability. `--against` names a checkout of another release, whose client and worker then use the same
+node. `--pgqueuer` and `--procrastinate` each name a Python that has that library, psycopg[binary] and sqlalchemy.
+PgQueuer's worker also needs asyncpg and uvloop.
 """
 
 import os
@@ -11,19 +12,25 @@ import subprocess
 import sys
 import tempfile
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from scripts.bench.nodes import KRAFT, cluster
 from scripts.bench.peers.processes import running
 from scripts.bench.postgres import find_programs, postgres
 from scripts.bench.report import bound, parser, show
 
-SLOTS: Final = 8
-RATES: Final = {"bulk": "jobs/s, all in one transaction", "single": "jobs/s, a transaction each, in 8 threads"}
+TITLES: Final = {
+    "bulk": "jobs/s, all in one transaction",
+    "single": "jobs/s, a transaction each, in 8 threads",
+    "delay": "median ms from a commit to the job's start, when idle",
+    "idle": "statements/s when idle",
+    "relay": "records/s that a relay sends from a backlog",
+    "send": "ms that a send with a key adds to a transaction",
+}
 COMMON: Final = """
-import os, random, sys, time
+import os, random, statistics, sys, time
 from concurrent.futures import ThreadPoolExecutor
 import sqlalchemy
 
@@ -49,9 +56,22 @@ def wait_for(count):
     os.ftruncate(times, 0)
     return last_s
 
+def query(statement):
+    with engine.begin() as tx:
+        result = tx.exec_driver_sql(statement)
+        return result.scalar() if result.returns_rows else None
+
+def empty_database():
+    query("DROP SCHEMA public CASCADE; CREATE SCHEMA public; CREATE EXTENSION pg_stat_statements")
+
 def measure(count):
     commit(200)
     wait_for(200)
+    time.sleep(1)
+    query("SELECT pg_stat_statements_reset()")
+    time.sleep(3)
+    own_count = 3  # the reset, its COMMIT, and the BEGIN of this query
+    print("idle", max(0, query("SELECT sum(calls) FROM pg_stat_statements") - own_count) / 3)
     delays_s = []
     for _ in range(50):
         time.sleep(random.uniform(0.03, 0.07))
@@ -66,6 +86,7 @@ def measure(count):
     print("single", count / (wait_for(count) - began_s))
 """
 ON_KRAFT: Final = """
+from kraft_log import Client
 from kraft_log.outbox import Outbox
 from kraft_log.tasks import Queue
 
@@ -76,6 +97,26 @@ set_up = outbox.create_tables
 
 def enqueue(tx):
     task.using(outbox=tx).enqueue()
+
+def measure_relay(count):
+    topic = f"events-{os.urandom(4).hex()}"
+    Client().create_topic(topic, partitions=4)
+    query("CREATE TABLE orders (id int)")
+    times_s = {False: [], True: []}
+    for number in range(600):
+        began_s = time.monotonic()
+        with engine.begin() as tx:
+            tx.exec_driver_sql("INSERT INTO orders VALUES (1)")
+            if sends := number % 2 == 1:
+                outbox.send(tx, topic, {"id": number}, key=str(number))
+        times_s[sends].append(time.monotonic() - began_s)
+    print("send", 1000 * (statistics.median(times_s[True]) - statistics.median(times_s[False])))
+    outbox.relay(drain=True)
+    with engine.begin() as tx:
+        for number in range(10 * count):
+            outbox.send(tx, topic, {"id": number}, key=str(number))
+    began_s = time.monotonic()
+    print("relay", outbox.relay(drain=True) / (time.monotonic() - began_s))
 """
 ON_PROCRASTINATE: Final = """
 import procrastinate
@@ -85,60 +126,114 @@ task = app.task(note)
 
 def set_up():
     with app.open():
-        if not sqlalchemy.inspect(engine).has_table("procrastinate_jobs"):
-            app.schema_manager.apply_schema()
+        app.schema_manager.apply_schema()
 
 def enqueue(tx):
     task.configure(connection=tx.connection.driver_connection).defer()
 """
+ON_PGQUEUER: Final = """
+import asyncpg, pgqueuer, uvloop
+
+def enqueue(tx):
+    statement = "INSERT INTO pgqueuer (priority, entrypoint, status, execute_after) VALUES (0, 'note', 'queued', now())"
+    tx.exec_driver_sql(statement)
+
+async def queries():
+    return pgqueuer.Queries(pgqueuer.AsyncpgDriver(await asyncpg.connect(URL)))
+
+def set_up():
+    async def install():
+        await (await queries()).install()
+    uvloop.run(install())
+
+async def work(slots):
+    manager = pgqueuer.QueueManager(await queries())
+
+    @manager.entrypoint("note")
+    async def run(job):
+        await note()
+
+    await manager.run(batch_size=slots)
+"""
 
 
-def measure(python: str, source: str, worker: Sequence[str], count: int) -> dict[str, float]:
-    """Run the application's worker, and return the median delay in ms and the `RATES`."""
+class Side(NamedTuple):
+    python: str
+    source: str
+    worker: Sequence[str]
+    checkout: str = ""
+    """The folder from which another release of Kraft is imported."""
+
+
+def measure(side: Side, count: int) -> dict[str, float]:
+    """Run the application's worker, and return the figures that `TITLES` names."""
+    os.environ["PYTHONPATH"] = side.checkout
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
-        (folder / "app.py").write_text(COMMON + source)
+        (folder / "app.py").write_text(COMMON + side.source)
 
         def call(statement: str) -> str:
-            return subprocess.check_output(
-                [python, "-c", f"import app; {statement}"], cwd=folder, text=True, timeout=300
-            )
+            command = [side.python, "-c", f"import app; {statement}"]
+            return subprocess.check_output(command, cwd=folder, text=True, timeout=300)
 
-        call("app.set_up()")
-        with running(worker, folder):
-            lines = call(f"app.measure({count})").splitlines()
-    return {figure: float(number) for figure, number in map(str.split, lines)}
+        call("app.empty_database(); app.set_up()")
+        printed = call(f"app.measure_relay({count})") if side.source is ON_KRAFT else ""
+        with running(side.worker, folder):
+            printed += call(f"app.measure({count})")
+    return {figure: float(number) for figure, number in map(str.split, printed.splitlines())}
 
 
 def main() -> None:
     options = parser(__doc__ or "")
+    options.add_argument("--against", metavar="PATH")
+    options.add_argument("--pgqueuer", metavar="PYTHON")
     options.add_argument("--procrastinate", metavar="PYTHON")
     options.add_argument("--rounds", type=int, default=3)
-    options.add_argument("--jobs", type=int, default=1000)
+    options.add_argument("--jobs", type=int, default=2000)
+    options.add_argument("--slots", type=int, default=100)
     chosen = options.parse_args()
     if (programs := find_programs()) is None:
         sys.exit("bench: PostgreSQL's initdb was not found: run .ci/install")
-    relay_and_tasks = [KRAFT, "work", "--tasks", "app:queue", "--outbox", "app:outbox", "-j", str(SLOTS), "--quiet"]
-    sides = {"Kraft": (sys.executable, ON_KRAFT, relay_and_tasks)}
+    slots = chosen.slots
+    relay_and_tasks = [KRAFT, "work", "--tasks", "app:queue", "--outbox", "app:outbox", "-j", str(slots), "--quiet"]
+    sides = {"Kraft": Side(sys.executable, ON_KRAFT, relay_and_tasks)}
+    if chosen.against is not None:
+        sides["other release"] = sides["Kraft"]._replace(checkout=str(Path(chosen.against).resolve()))
+    if (peer := chosen.pgqueuer) is not None:
+        sides["PgQueuer"] = Side(peer, ON_PGQUEUER, [peer, "-c", f"import app; app.uvloop.run(app.work({slots}))"])
     if (peer := chosen.procrastinate) is not None:
-        sides["peer"] = (peer, ON_PROCRASTINATE, [peer, "-c", f"import app; app.app.run_worker(concurrency={SLOTS})"])
+        worker = [peer, "-c", f"import app; app.app.run_worker(concurrency={slots})"]
+        sides["Procrastinate"] = Side(peer, ON_PROCRASTINATE, worker)
     samples = defaultdict(list)
-    with cluster(directory=chosen.directory) as nodes, postgres(programs, directory=chosen.directory) as database:
+    with (
+        cluster(directory=chosen.directory) as nodes,
+        postgres(programs, "shared_preload_libraries=pg_stat_statements", directory=chosen.directory) as database,
+    ):
         os.environ["KRAFT_BOOTSTRAP_SERVER"] = f"127.0.0.1:{nodes.nodes[0].port}"
         os.environ["DATABASE_URL"] = database.url("postgresql")
         for _ in range(chosen.rounds):
-            for side, (python, source, worker) in sides.items():
-                for figure, number in measure(python, source, worker, chosen.jobs).items():
-                    samples[side, figure].append(number)
+            for name, side in sides.items():
+                for figure, number in measure(side, chosen.jobs).items():
+                    samples[name, figure].append(number)
     medians = {name: statistics.median(numbers) for name, numbers in samples.items()}
-    rows = []
-    for figure, title in {**RATES, "delay": "median ms from a commit to the job's start, when idle"}.items():
-        ours = medians["Kraft", figure]
-        theirs = medians.get(("peer", figure))
-        ratio = None if theirs is None else ours / theirs
-        verdict = bound(ours, at_most=50) if figure == "delay" else ratio and bound(ratio, at_least=2)
-        rows.append({"figure": title, "Kraft": ours, "Procrastinate": theirs, "ratio": ratio, "bound": verdict})
+    rows = [
+        {"figure": title, **{name: medians.get((name, figure)) for name in sides}, "bound": _verdict(figure, medians)}
+        for figure, title in TITLES.items()
+    ]
     show("Jobs from commit to completion", rows, as_json=chosen.json)
+
+
+def _verdict(figure: str, medians: Mapping[tuple[str, str], float]) -> str | None:
+    ours = medians["Kraft", figure]
+    if figure == "idle":
+        return bound(ours, at_most=5)
+    if figure == "bulk" and (theirs := medians.get(("PgQueuer", figure))):
+        return bound(ours / theirs, at_least=1)
+    if figure == "delay" and (former := medians.get(("other release", figure))):
+        return bound(ours / former, at_most=0.6)
+    if figure == "relay" and (former := medians.get(("other release", figure))):
+        return bound(ours / former, at_least=1.3)
+    return None
 
 
 if __name__ == "__main__":
