@@ -15,6 +15,7 @@ from hatchling.builders.wheel import WheelBuilderConfig
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from kraft_bundle import RELEASE_FILE
+from runtime.manual import LINKED_FILES, LINKED_FOLDER
 from scripts import compilation
 
 PACKAGES = ("api", "archive", "broker", "cli", "kraft", "logstore", "metadata", "runtime", "schemas", "wire")
@@ -37,6 +38,8 @@ class PackagesInBundle(BuildHookInterface[WheelBuilderConfig]):
         # `kraft status` and the console lead to its runbooks, which `runtime/manual.py` looks for beside the packages.
         build_data["force_include"][str(Path(self.root, "docs"))] = "kraft_bundle/docs"
         build_data["force_include"][str(Path(self.root, "CHANGELOG.md"))] = "kraft_bundle/CHANGELOG.md"
+        for name in LINKED_FILES:
+            build_data["force_include"][str(Path(self.root, name))] = f"kraft_bundle/{LINKED_FOLDER}/{name}"
         self._workshop = tempfile.TemporaryDirectory(prefix="kraft-wheel-")
         compiled = Path(self._workshop.name, "compiled")
         if not compilation.compile_modules(compiled):

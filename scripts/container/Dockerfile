@@ -15,13 +15,16 @@ RUN pip install --no-cache-dir --require-hashes --only-binary :all: -r build-req
     && pip install --no-index locked/*.whl \
     && python -m venv --without-pip /opt/kraft \
     && pip --python /opt/kraft/bin/python install --no-index locked/*.whl
-COPY pyproject.toml README.md CHANGELOG.md LICENSE ./
+COPY pyproject.toml README.md CHANGELOG.md LICENSE SECURITY.md ./
 COPY scripts/hatch_build.py scripts/compilation.py scripts/constructors.py scripts/
+COPY scripts/bench/README.md scripts/bench/
+COPY scripts/bench/results scripts/bench/results
 COPY api api
 COPY archive archive
 COPY broker broker
 COPY cli cli
 COPY docs docs
+COPY examples examples
 COPY kraft kraft
 COPY kraft_bundle kraft_bundle
 COPY kraft_log kraft_log

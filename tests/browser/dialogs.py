@@ -1,11 +1,13 @@
 """Every dialog of the console that makes a change, and how a user gets to it. `test_dialogs.py` tries each of them."""
 
+import inspect
 import json
+import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from tests.browser.controls import ask
-from tests.browser.messages_page import create, text, write
+from tests.browser.controls import ask, button
+from tests.browser.messages_page import address, create, text, write
 from tests.browser.queues import acknowledge, acquire, make_queue, reject
 
 WITHOUT_CHANGE = {
@@ -280,3 +282,31 @@ DIALOGS = {
     ),
 }
 # fmt: on
+
+
+async def visit(tab, node, case, name):
+    """Prepare the cluster and open the dialog's page. Return a function that finds the button that opens the dialog."""
+    if inspect.isawaitable(prepared := case.prepare(node, name)):
+        await prepared
+    await tab.set_viewport_size({"width": 1280, "height": 1600})  # tables draw only the rows in view
+    await tab.goto(f"{address(node)}/{case.page.replace('NAME', name)}")
+
+    def find(opener):
+        if isinstance(opener, str):
+            return button(tab, opener).first
+        table, label = opener
+        rows = tab.get_by_role("grid", name=table, exact=True).get_by_role("row")
+        return button(rows.filter(has_text=re.compile(f"(?<!other-){name}")), label)
+
+    async def reach():
+        if case.source == "trial.js":
+            await tab.locator("input[name=topic]").fill(name)
+        for opener in case.openers[:-1]:
+            await find(opener).press("Enter")
+        return find(case.openers[-1])
+
+    return reach
+
+
+def with_name(typed, name):
+    return {label: text.replace("NAME", name) for label, text in typed.items()}

@@ -1,7 +1,5 @@
 """What holds for every dialog that makes a change."""
 
-import inspect
-import re
 from collections import Counter
 from contextlib import closing
 
@@ -11,8 +9,7 @@ from playwright.async_api import expect
 from api.http.console.console_files import ASSETS
 from tests.browser.controls import button
 from tests.browser.dialog_checks import check_bad_day, fill_by_keyboard
-from tests.browser.dialogs import DIALOGS, ELSEWHERE, WITHOUT_CHANGE
-from tests.browser.messages_page import address
+from tests.browser.dialogs import DIALOGS, ELSEWHERE, WITHOUT_CHANGE, visit, with_name
 from tests.faults.harness.cluster import Cluster
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
@@ -22,34 +19,6 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 def node(tmp_path_factory):
     with closing(Cluster(tmp_path_factory.mktemp("dialogs"), 1, ["offsets.topic.num.partitions=1"])) as made:
         yield made
-
-
-async def visit(tab, node, case, name):
-    """Prepare the cluster and open the dialog's page. Return a function that finds the button that opens the dialog."""
-    if inspect.isawaitable(prepared := case.prepare(node, name)):
-        await prepared
-    await tab.set_viewport_size({"width": 1280, "height": 1600})  # tables draw only the rows in view
-    await tab.goto(f"{address(node)}/{case.page.replace('NAME', name)}")
-
-    def find(opener):
-        if isinstance(opener, str):
-            return button(tab, opener).first
-        table, label = opener
-        rows = tab.get_by_role("grid", name=table, exact=True).get_by_role("row")
-        return button(rows.filter(has_text=re.compile(f"(?<!other-){name}")), label)
-
-    async def reach():
-        if case.source == "trial.js":
-            await tab.locator("input[name=topic]").fill(name)
-        for opener in case.openers[:-1]:
-            await find(opener).press("Enter")
-        return find(case.openers[-1])
-
-    return reach
-
-
-def with_name(typed, name):
-    return {label: text.replace("NAME", name) for label, text in typed.items()}
 
 
 @pytest.mark.ci

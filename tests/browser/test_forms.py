@@ -267,7 +267,8 @@ async def test_no_change_of_the_docs_is_filled_in_with_a_name_or_sent_without_it
     await tab.goto(f"{address(node)}/docs?operation=updateKraftAccessControl")
     await expect(button(tab, SEND)).to_be_visible()
     await tab.evaluate("document.querySelectorAll('details[id]').forEach((one) => (one.open = true))")
-    await expect(button(tab, SEND)).to_have_count(sum(route.changes_something for route in routes()))
+    changing = button(tab, SEND).or_(tab.get_by_text("can't send a binary body"))
+    await expect(changing).to_have_count(sum(route.changes_something for route in routes()))
     filled = await tab.evaluate("[...document.querySelectorAll('.trial :is(input, textarea)')].map((it) => it.value)")
     examples = re.compile(r'orders|payments|"user": "alice"|bob|carol|billing|senders|User:|horse|"replicas": \[\s+1')
     assert [value for value in filled if examples.search(value)] == []

@@ -140,6 +140,10 @@ def test_the_image_gets_all_files_that_the_wheel_is_made_of():
     assert copied == {
         *WHEEL_PACKAGES,
         "docs",
+        "examples",
+        "SECURITY.md",
+        "scripts/bench/README.md",
+        "scripts/bench/results",
         "kraft_bundle",
         "kraft_log",
         "scripts/compilation.py",

@@ -98,6 +98,7 @@ def test_an_application_with_its_own_api_and_metadata_runs_beside_ours(built, tm
         runbook = fetch(f"{status['nodes'][0]['http']}/console/manual/operate/node-failures.md")
         assert "<h1 id=" in runbook
         assert "To upgrade" in fetch(f"{status['nodes'][0]['http']}/console/manual/CHANGELOG.md")
+        assert "import" in fetch(f"{status['nodes'][0]['http']}/console/manual/project/examples/celery_tasks.py")
         shims = Path(run(kraft, "shims", cwd=application, **around).strip())
         assert environment in shims.parents
         listing = [shims / "kafka-topics.sh", "--list", "--exclude-internal"]

@@ -51,8 +51,8 @@ def install(environment: Path, *what: str | Path) -> None:
 
 def copy_checkout(copy: Path) -> Path:
     copy.mkdir()
-    for name in sorted(PACKAGES | {"docs", "kraft_bundle", "kraft_log", "scripts"}):
+    for name in sorted(PACKAGES | {"docs", "examples", "kraft_bundle", "kraft_log", "scripts"}):
         shutil.copytree(PROJECT / name, copy / name, ignore=shutil.ignore_patterns("__pycache__"))
-    for name in ("pyproject.toml", "README.md", "CHANGELOG.md", "LICENSE", ".gitignore"):
+    for name in ("pyproject.toml", "README.md", "CHANGELOG.md", "LICENSE", "SECURITY.md", ".gitignore"):
         shutil.copy(PROJECT / name, copy / name)
     return copy

@@ -81,7 +81,8 @@ async def get_page(request: web.Request) -> web.Response:
 )
 async def get_api_page(request: web.Request) -> web.Response:
     """Read about this API in a browser."""
-    return web.Response(status=302, headers={"Location": f"{_way_to_root(request)}console/docs"})
+    page = URL(f"{_way_to_root(request)}console/docs").with_query(request.query)
+    return web.Response(status=302, headers={"Location": str(page)})
 
 
 @route(

@@ -24,7 +24,7 @@ from api.http.protocol.errors import NOT_FOUND, ApiError
 from api.http.protocol.kept_reply import KeptReply, keep, kept_document, reply_from
 from api.http.protocol.media import JSON
 from api.http.routing.declaration import route
-from runtime.manual import CHANGELOG, MANUAL
+from runtime.manual import CHANGELOG, LINKED_FILES, MANUAL, linked_root
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -37,8 +37,11 @@ SERVED_AS: Final = {
     ".svg": MEDIA_TYPES[".svg"],
     ".webp": "image/webp",
     ".json": TEXT,
+    ".py": TEXT,
     ".yml": TEXT,
 }
+PROJECT: Final = "project/"
+"""Begins the path of each file from outside the manual, such as an example."""
 SECTIONS_FILE: Final = "sections.json"
 FRAME: Final = """<!doctype html>
 <html lang="en" class="manual">
@@ -101,6 +104,9 @@ def _no_page(name: str) -> web.Response:
 def _files() -> dict[str, Path]:
     """Return the manual's files by their paths below `/console/manual/`. A request can only choose among these."""
     files = {path.relative_to(MANUAL).as_posix(): path for path in MANUAL.rglob("*") if path.suffix in SERVED_AS}
+    root = linked_root()
+    linked = [path for name in LINKED_FILES for path in (root / name, *(root / name).glob("*"))]
+    files |= {PROJECT + path.relative_to(root).as_posix(): path for path in linked if path.suffix in SERVED_AS}
     return {**files, CHANGELOG.name: CHANGELOG}
 
 
@@ -113,6 +119,7 @@ def _reply(name: str) -> KeptReply:
 
 def _sections_reply() -> KeptReply:
     pages = {name: path for name, path in sorted(_files().items()) if path.suffix == ".md"}
+    pages = {name: path for name, path in pages.items() if not name.startswith(PROJECT)}  # they would outrank guides
     sections = {name: sections_of(path.read_text(encoding="utf-8")) for name, path in pages.items()}
     return keep(json.dumps(sections).encode(), SERVED_AS[".json"])
 
@@ -158,12 +165,7 @@ def render(name: str, markdown: str) -> str:
         token.attrs.pop("style", None)  # the alignment of a column, which the content security policy forbids
         if token.type == "heading_open":
             token.attrs["id"] = _next_anchor(tokens[index + 1].content, used_anchors)
-        for part in token.children or ():
-            if part.type != "link_open":
-                continue
-            address = _served_link(name, str(part.attrs.pop("href")))
-            if address is not None:
-                part.attrs["href"] = address
+        _serve_links(name, token.children or [])
     return FRAME.format(
         title=escape(markdown.partition("\n")[0].removeprefix("# ")),
         root="../" * (name.count("/") + 2),
@@ -171,21 +173,53 @@ def render(name: str, markdown: str) -> str:
     )
 
 
-def _served_link(page: str, link: str) -> str | None:
-    """Return the address that a link on this page has in the served manual.
+def _serve_links(page: str, parts: list[Token]) -> None:
+    """Give the links and images of a paragraph their addresses in the served manual.
 
-    Returns None for a link to an example or a source, because a wheel lacks those. The changelog lies beside `docs`,
-    but is served among the pages, so the links from it and to it change.
+    A wheel lacks the tests and the pages for contributors. A link to those becomes its text, and the file's path.
     """
-    if link.startswith(("#", "https://")):
+    missing = None
+    for part in parts:
+        if part.type == "image":
+            source = str(part.attrs["src"])
+            part.attrs["src"] = _served_link(page, source) or source
+        elif part.type == "link_open":
+            link = str(part.attrs["href"])
+            if (address := _served_link(page, link)) is None:
+                missing = _path_in_project(page, link.partition("#")[0])
+                part.type = "text"
+            else:
+                part.attrs["href"] = address
+        elif part.type == "link_close" and missing is not None:
+            part.type = "text"
+            part.content = f" ({missing} in Kraft's source)"
+            missing = None
+
+
+def _served_link(page: str, link: str) -> str | None:
+    """Return the address that a link on this page has in the served manual, or None if its file is not served."""
+    if link.startswith(("#", "https://", "http://", "mailto:")):
         return link
     path, mark, anchor = link.partition("#")
-    folder = "" if page == CHANGELOG.name else posixpath.join(MANUAL.name, posixpath.dirname(page))
-    in_project = posixpath.normpath(posixpath.join(folder, path))
-    target = in_project.removeprefix(f"{MANUAL.name}/")
-    if _files().get(target) != MANUAL.parent / in_project:
-        return None
-    return _relative_address(page, target) + mark + anchor
+    target = _served_path(_path_in_project(page, path))
+    return _relative_address(page, target) + mark + anchor if target in _files() else None
+
+
+def _path_in_project(page: str, link: str) -> str:
+    """Return the path in a checkout of the file to which a served page links."""
+    is_outside = page == CHANGELOG.name or page.startswith(PROJECT)
+    source = page.removeprefix(PROJECT) if is_outside else posixpath.join(MANUAL.name, page)
+    return posixpath.normpath(posixpath.join(posixpath.dirname(source), link))
+
+
+def _served_path(in_project: str) -> str:
+    """Return the path below `/console/manual/` of a file of the checkout, or of a folder's index."""
+    if in_project == CHANGELOG.name:
+        return in_project
+    top, _, below = in_project.partition("/")
+    path = below if top == MANUAL.name else PROJECT + in_project
+    index = posixpath.join(path, "README.md")
+    return index if index in _files() else path
 
 
 def _relative_address(page: str, target: str) -> str:

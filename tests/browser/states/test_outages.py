@@ -235,8 +235,13 @@ async def test_links_lead_to_the_node_that_the_page_has_switched_to(tab, cluster
     try:
         switched = tab.locator("#connection a")
         await expect(switched).to_be_visible()
-        await tab.get_by_role("link", name="Manual", exact=True).click()
-        await expect(tab.locator("article")).to_be_visible()
-        assert re.match(rf"http://[^/]+:({cluster[1].port}|{cluster[2].port})/console/manual/", tab.url)
+        for name in "Manual", "Open the runbook":
+            async with tab.context.expect_page() as opening:
+                await tab.get_by_role("link", name=name, exact=True).first.click()
+            manual = await opening.value
+            await expect(manual.locator("article")).to_be_visible()
+            assert re.match(rf"http://[^/]+:({cluster[1].port}|{cluster[2].port})/console/manual/", manual.url)
+            await manual.close()
+            await expect(switched).to_be_visible()
     finally:
         cluster.restart_dead()

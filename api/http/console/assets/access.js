@@ -198,6 +198,6 @@ const rightColumns = [
 
 /** The text, with a mark if the ACL or quota can never apply. */
 function marked(text, rule) {
-  if (!rule.never_applies) return longName(text);
+  if (!rule.never_applies) return rule.principal === "User:ANONYMOUS" ? text : longName(text);
   return element("span", { title: `${text}: ${rule.never_applies}` }, `${text} (never applies)`);
 }

@@ -2,7 +2,7 @@
 
 import { changeOf } from "./consequences.js";
 import { openForm, Outdated, Question } from "./dialog.js";
-import { element, field, select, withCode } from "./elements.js";
+import { element, field, select, show, withCode } from "./elements.js";
 import {
   checkbox,
   columns,
@@ -117,12 +117,32 @@ export function addAcl() {
   const name = textInput({ required: true });
   const host = textInput();
   const literal = checkbox();
+  const stranger = element("small", { class: "warning-text", role: "status" });
   const nameField = field("Name", name, "“orders”, “orders-*” for a prefix, “*” for all");
 
   function onKind() {
     replaceOptions(operation, optionsOf(ACL_OPERATIONS[kind.value]));
     showField(nameField, kind.value !== "CLUSTER");
   }
+
+  /** A user with a token or a certificate is in no list, so an unknown name is no error. */
+  function showStranger(users) {
+    const typed = user.value.replace(/^User:/, "");
+    const isKnown = ["", "*", "ANONYMOUS"].includes(typed) || users.some((one) => one.user_name === typed);
+    show(
+      stranger,
+      !isKnown &&
+        `There is no user ${typed}. The ACL applies only to a token, a certificate or a later user with this name.`,
+    );
+  }
+
+  call("listKraftUsers").then(
+    ({ data }) => {
+      user.addEventListener("input", () => showStranger(data));
+      showStranger(data);
+    },
+    () => null, // the dialog works without this hint
+  );
 
   function resource() {
     if (kind.value === "CLUSTER") return { resource_name: CLUSTER_NAME, pattern_type: "LITERAL" };
@@ -153,6 +173,7 @@ export function addAcl() {
     action: "Add",
     fields: [
       columns(field("User", user, "“*” is every user"), field("Permission", permission), field("Operation", operation)),
+      stranger,
       columns(field("On", kind), nameField),
       field("From address", host, "One IP address. Leave it empty for all addresses."),
       labelled(literal, LITERAL),

@@ -93,7 +93,7 @@ function createEntry(operation, document, route, signal) {
     {},
     element("span", { class: `method ${operation.method.toLowerCase()}` }, operation.method),
     element("code", {}, operation.path.replace("/v3/clusters/{cluster_id}", "…")),
-    element("span", { class: "muted" }, operation.summary),
+    element("span", { class: "muted" }, prose(operation.summary)),
   );
   const node = element("details", { id: operation.operationId, ontoggle: onToggle }, line, body);
 

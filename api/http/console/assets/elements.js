@@ -5,7 +5,9 @@ const SVG = "http://www.w3.org/2000/svg";
 const COMMAND = /(?<![^\s(])`([^`]+)`(?!\w)/;
 const SHOWN_ATTRIBUTES = ["title", "aria-label", "placeholder"];
 const HIDDEN = /(?![\t\n\u200c\u200d\ufe00-\ufe0f])[\p{Cc}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu; // not what joins letters
-const OF_LISTS = ["TD", "DT", "DD", "A", "OPTION"]; // a text that is alone in one of these is a name or a value
+// A text that is alone in one of these is a name or a value, whose edges get signs. So a page passes its own spaces as
+// children of their own.
+const OF_LISTS = ["TD", "DT", "DD", "A", "OPTION"];
 const listeners = new WeakMap(); // of each node, by type, so that `update` can hand them over
 
 /**

@@ -13,6 +13,7 @@ const LABELS = new Map([
 const COUNTS = { replayed_count: "Reads again", skipped_count: "Skips", dead_count: "Dead letters" };
 const LITERAL = /add --literal \(literal=true over HTTP\)$/;
 const ENDINGS = [
+  [/run kraft acl enforce report first$/, "choose “Report” at the top of this page first"],
   [/\(kraft quota set --default, or a name of null\)$/, "by leaving Name empty"],
   [/write '([^']*)' with the pattern type PREFIXED$/, "write '$1*'"],
   [/such as 'pay-' with the pattern type PREFIXED, and \* for all names$/, "such as 'pay-*', and * for all names"],

@@ -62,13 +62,21 @@ export function meter(share, text) {
 /**
  * Calls `load(signal)` again and again, as `repeat` does; `place` shows why it fails, until it works again. What follows
  * it is hidden while the user may not see it, or it does not exist. It is pale while a refresh fails or takes long.
+ * A node logs each denial, so after one only the button "Retry" and `now()` load again.
  * If the responses have the field `unanswered`, `load` returns its names, and `place` shows them.
  */
 export function keepLoaded(place, load, everyMs) {
   let hasLoaded = false;
+  let isDenied = false;
+
+  function now() {
+    isDenied = false;
+    return loading.now();
+  }
 
   function showProblem(error, unanswered = []) {
-    show(place, error ? errorNotice(error) : unansweredNotice(unanswered));
+    isDenied = error?.status === 403;
+    show(place, error ? errorNotice(error, isDenied && now) : unansweredNotice(unanswered));
     place.classList.toggle("stands-alone", [403, 404].includes(error?.status));
     place.classList.toggle("has-failed", error !== null || unanswered.includes(CONTROLLER));
   }
@@ -79,7 +87,8 @@ export function keepLoaded(place, load, everyMs) {
     place.classList.add("has-failed");
   }
 
-  return repeat(async (signal) => {
+  const loading = repeat(async (signal) => {
+    if (isDenied) return;
     const timer = setTimeout(showDelay, SLOW_MS);
     try {
       const unanswered = await load(signal);
@@ -91,6 +100,7 @@ export function keepLoaded(place, load, everyMs) {
       clearTimeout(timer);
     }
   }, everyMs);
+  return { now, end: loading.end };
 }
 
 /**

@@ -16,6 +16,8 @@ export const title = "Groups";
 const GROUPS_MS = 10_000;
 const LAG_FRESH_MS = 8000;
 const LAGS_AT_ONCE = 4;
+const LAGS_MAX = 200; // the most that the list of lags has
+const SORTED_BY_LAGS = ["State", "Lag", "Oldest"];
 
 export function open(root, route) {
   const group = route.query.get("group");
@@ -40,10 +42,24 @@ function openList(root, route) {
       (one) => overdueBadge(one.stuck_count > 0, one.unattended_count > 0) || stateBadge(group.state),
       () => stateBadge(group.state, { mayBeStuck: true }),
     );
+  const remark = element("small");
+  let needsLags = false;
+  let lags = new Map(); // by group; a cell loads only while it is in view, so sorting needs a list of its own
+  const lagsOf = (group) => lags.get(group.consumer_group_id) ?? [];
+
+  function stateOrder(group) {
+    if (lagsOf(group).some((one) => one.is_stuck)) return "stuck";
+    return lagsOf(group).some((one) => one.is_unattended) ? "gone" : group.state.toLowerCase();
+  }
+
   const table = createTable({
     label: "Consumer groups",
     identity: ["consumer_group_id"],
     empty: "No consumer group",
+    onSort(sort) {
+      needsLags = SORTED_BY_LAGS.includes(sort?.title);
+      loading.now();
+    },
     onOpen: (group) => route.go(groupAddress(group.consumer_group_id)),
     columns: [
       {
@@ -51,7 +67,7 @@ function openList(root, route) {
         cell: (group) => element("a", { href: groupAddress(group.consumer_group_id) }, group.consumer_group_id),
         order: (group) => group.consumer_group_id,
       },
-      { title: "State", cell: stateCell, order: (group) => group.state, width: "110px" },
+      { title: "State", cell: stateCell, order: stateOrder, width: "110px" },
       { title: "Type", cell: typeText, order: typeText, isWide: true, width: "140px" },
       {
         title: "Members",
@@ -66,6 +82,7 @@ function openList(root, route) {
         cell: (group) => summaryCell(group, (one) => lagText(one.total_lag, one.is_lower_bound)),
         isNumber: true,
         width: "90px",
+        order: (group) => lagsOf(group).reduce((sum, one) => (one.lag === null ? sum : sum + one.lag), null),
         hint: "Consumer lag: records that the group has not read yet",
       },
       {
@@ -73,6 +90,7 @@ function openList(root, route) {
         cell: (group) => summaryCell(group, (one) => waitText(one.oldest_age_ms)),
         isNumber: true,
         width: "85px",
+        order: (group) => Math.max(-1, ...lagsOf(group).map((one) => one.oldest_age_ms ?? -1)),
         hint: "The age of the oldest unread record",
       },
       {
@@ -97,10 +115,16 @@ function openList(root, route) {
 
   async function load(signal) {
     groups = (await call("listKafkaConsumerGroups", {}, { signal })).data.filter((group) => group.type !== "SHARE");
+    const listed = needsLags && (await call("listKraftConsumerLags", { limit: LAGS_MAX }, { signal }));
+    lags = Map.groupBy(listed ? listed.data : [], (one) => one.consumer_group_id);
+    show(
+      remark,
+      listed && listed.total_count > listed.data.length && `The order knows only the ${LAGS_MAX} largest lags.`,
+    );
     showRows();
   }
 
-  show(root, pageHead(title, total, search), problem, table.root);
+  show(root, pageHead(title, total, search), problem, table.root, remark);
   const loading = keepLoaded(problem, load, GROUPS_MS);
   return () => {
     loading.end();

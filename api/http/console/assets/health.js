@@ -1,7 +1,7 @@
 // The health of the cluster: in a few words for the header of every page, and with its reasons for the overview.
 
-import { groupAddress, HOME, pageAddress, topicAddress } from "./addresses.js";
-import { connection, staleness } from "./connection.js";
+import { groupAddress, pageAddress, topicAddress } from "./addresses.js";
+import { staleness } from "./connection.js";
 import { badge, element, pane, show, withCode } from "./elements.js";
 import { count, counted } from "./format.js";
 import { notice } from "./notices.js";
@@ -76,11 +76,10 @@ export function showHealthIn(place) {
   staleness.subscribe(showSummary);
 }
 
-/** The name and severity of a message's condition, and a link to its runbook at a node that responds. */
+/** The name and severity of a message's condition, and a link to its runbook. */
 function conditionLine({ name, severity, subject, recipe }) {
   const [, page] = /^docs\/([\w/-]+\.md(#[\w-]+)?)$/.exec(recipe) ?? [];
-  const runbook =
-    page && element("a", { href: `${connection.get().node ?? HOME}/console/manual/${page}` }, "Open the runbook");
+  const runbook = page && element("a", { href: pageAddress(`manual/${page}`) }, "Open the runbook");
   const isOfGroup = name.startsWith("group_") && subject !== undefined;
   const group = isOfGroup && [" · ", element("a", { href: groupAddress(subject) }, "Open the group")];
   return element("small", { class: "condition" }, element("b", {}, name), ` (${severity}) `, runbook, group);

@@ -128,7 +128,7 @@ export function openScheduledJob(queue, schedule, ref) {
   const { topic_name: topic } = schedule;
   const cancel = () => cancelJob(queue, { state: "scheduled" }, ref);
   return openForm({
-    title: scheduleLink(schedule),
+    title: element("span", {}, "Scheduled job of ", scheduleLink(schedule)),
     fields: [
       element("p", {}, scheduleState(schedule)),
       schedule.obstacle && notice("bad", schedule.obstacle),

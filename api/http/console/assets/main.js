@@ -215,14 +215,14 @@ function watchAsUser() {
 /**
  * A link that the browser follows itself leads to the node that responds: the manual, or a page in a new tab. It has
  * that address only for the moment, because the history of this tab takes only addresses of the page's own node.
+ * It opens in a new tab, because Back would lead to the node that does not respond.
  */
 function followNode(event) {
   const link = event.target.closest("a[href]");
   if (!link || event.defaultPrevented || atPresentNode(link.href) === link.href) return;
-  const { href } = link;
-  link.href = atPresentNode(href);
-  setTimeout(() => (link.href = href));
-  if (event.type === "click" && isPlainClick(event) && !link.target) forgetLogin();
+  const { href, target } = link;
+  Object.assign(link, { href: atPresentNode(href), target: "_blank" });
+  setTimeout(() => Object.assign(link, { href, target }));
 }
 
 for (const name of ["click", "auxclick", "contextmenu"]) addEventListener(name, followNode);

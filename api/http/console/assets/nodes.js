@@ -33,12 +33,20 @@ export function open(root, route) {
 /**
  * Returns `{quorum, nodes, unanswered}`. The nodes are the brokers, each with `role`, `version`, `directories`, `busy`,
  * `memory` and `isStateKnown`. `quorum` is null if the user may not see it.
+ * `denials` has the page's denied operations with their errors. A node logs each denial, so they are not sent again.
  */
-async function readNodes(signal) {
-  const ask = (operation, values = {}) => call(operation, values, { signal });
+async function readNodes(signal, denials) {
+  async function ask(operation, values = {}) {
+    if (denials.has(operation)) throw denials.get(operation);
+    return call(operation, values, { signal }).catch((error) => {
+      if (error.status === 403) denials.set(operation, error);
+      throw error;
+    });
+  }
+
   const list = (operation, values) => ask(operation, values).catch(ifDenied({ data: [], unanswered: [] }));
   const [brokers, quorum, disks, versions, rates] = await Promise.all([
-    ask("listKafkaBrokers"),
+    call("listKafkaBrokers", {}, { signal }),
     ask("getKraftQuorum").catch(ifDenied(null)),
     list("listKraftLogDirectories"),
     list("listKraftBrokerVersions"),
@@ -90,6 +98,7 @@ function quorumTiles({ leader_id, term, voters, observers, wanted_voters, genera
 }
 
 function openList(root, route) {
+  const denials = new Map();
   const problem = element("div");
   const figures = element("div");
   const verdict = createVerdict();
@@ -117,7 +126,7 @@ function openList(root, route) {
         hint: "Every node is a broker. Voters elect one of them as the controller",
       },
       { title: "Version", cell: (one) => one.version, isWide: true, width: "85px", order: (one) => one.version },
-      { title: "Address", cell: (one) => [`${one.host}:${one.port} `, one.rack && badge(one.rack)], isWide: true },
+      { title: "Address", cell: (one) => [`${one.host}:${one.port}`, " ", one.rack && badge(one.rack)], isWide: true },
       {
         title: "Leads",
         cell: (one) => count(one.leaders_count),
@@ -172,7 +181,7 @@ function openList(root, route) {
   });
 
   async function load(signal) {
-    const { quorum, nodes, unanswered } = await readNodes(signal);
+    const { quorum, nodes, unanswered } = await readNodes(signal, denials);
     show(figures, quorum ? quorumTiles(quorum) : notice("", DENIED));
     table.setRows(nodes);
     return unanswered;
@@ -200,6 +209,7 @@ function openList(root, route) {
 }
 
 function openNode(root, route, id) {
+  const denials = new Map();
   const problem = element("div");
   const figures = element("div");
   const addresses = element("dl", { class: "facts" });
@@ -219,7 +229,7 @@ function openNode(root, route, id) {
   const disksPane = pane("Disks", disks.root);
 
   async function load(signal) {
-    const { quorum, nodes, unanswered } = await readNodes(signal);
+    const { quorum, nodes, unanswered } = await readNodes(signal, denials);
     const node = nodes.find((one) => String(one.broker_id) === id);
     if (!node) throw new RequestError(404, { message: `The cluster has no node ${id}.` });
     const facts = [

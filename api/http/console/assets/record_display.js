@@ -11,6 +11,9 @@ import { storedZone, storeZone, timeZone } from "./format.js";
 
 const NAMES = ["key_as", "value_as", "column", "zone"];
 const LOCAL_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
+const NO_RECORDS = "The fields come from the listed records, and the list is empty. Change or clear its search first.";
+const NO_FIELDS =
+  "No field was found. A column needs JSON or a schema, and a field that ends within the first 4 KiB of the value.";
 const storageKey = (topic) => `kraft.display ${HOME} ${topic}`;
 
 /** Returns `{key, value, columns, sort}`: two names of `DECODERS`, the paths of fields, and the `sort` of a table. */
@@ -55,7 +58,7 @@ function remember(topic, display) {
   kept.size ? localStorage.setItem(storageKey(topic), kept) : localStorage.removeItem(storageKey(topic));
 }
 
-/** The controls, which change `display` and then call `onChange`. `fields()` returns the paths that the records have. */
+/** The controls, which change `display` and then call `onChange`. `fields()` returns the paths that the records have, or null without records. */
 export function createDisplayBar(topic, display, { fields, onChange }) {
   function change(next) {
     remember(topic, Object.assign(display, next));
@@ -101,7 +104,7 @@ export function createDisplayBar(topic, display, { fields, onChange }) {
 /** Returns the chosen paths, in the order of the choice; null if the dialog was closed. */
 async function askForColumns(before, found) {
   const chosen = new Set(before);
-  const labels = [...new Set([...before, ...found])].map((path) => {
+  const labels = [...new Set([...before, ...(found ?? [])])].map((path) => {
     const onchange = ({ target }) => (target.checked ? chosen.add(path) : chosen.delete(path));
     return element(
       "label",
@@ -110,15 +113,23 @@ async function askForColumns(before, found) {
       path,
     );
   });
-  const search = searchBox("Search fields", "", () =>
-    labels.forEach((one) => (one.hidden = !one.textContent.toLowerCase().includes(search.value.toLowerCase()))),
-  );
-  const none = element(
-    "p",
-    { class: "muted" },
-    "No field was found. A column needs JSON or a schema, and a field that ends within the first 4 KiB of the value.",
-  );
-  const fields = labels.length ? [search, element("div", { class: "checks" }, labels)] : none;
+  const noMatch = element("p", { class: "muted", hidden: true }, "No field matches.");
+  const search = searchBox("Search fields", "", () => {
+    for (const label of labels) label.hidden = !label.textContent.toLowerCase().includes(search.value.toLowerCase());
+    noMatch.hidden = labels.some((label) => !label.hidden);
+  });
+
+  /** Enter confirms the dialog. After a search it first ticks the first match, and does nothing without one. */
+  function onKey(event) {
+    if (event.key !== "Enter" || search.value === "") return;
+    const box = labels.find((label) => !label.hidden)?.control;
+    if (!box) event.preventDefault();
+    else if (!box.checked) box.click();
+  }
+
+  search.addEventListener("keydown", onKey);
+  const none = element("p", { class: "muted" }, found === null ? NO_RECORDS : NO_FIELDS);
+  const fields = labels.length ? [search, element("div", { class: "checks" }, labels), noMatch] : none;
   return (await openForm({ title: "Fields as columns", fields, action: "Show", submit: () => null }))
     ? [...chosen]
     : null;

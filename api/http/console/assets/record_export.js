@@ -6,7 +6,7 @@ import { authorityField, authorityFile, curlAccess, kraftCommand, quoted } from 
 import { connection } from "./connection.js";
 import { openForm } from "./dialog.js";
 import { element, show } from "./elements.js";
-import { count, counted } from "./format.js";
+import { counted } from "./format.js";
 import { announce } from "./notices.js";
 import { fromBase64, textOf } from "./octets.js";
 import { formatOf, readStored } from "./record_reader.js";
@@ -45,7 +45,9 @@ export async function openExport(view, partitions, records, signal) {
     element(
       "p",
       {},
-      `Save the ${count(records.length)} records of the list as lines of JSON, with their keys and values as they are stored.`,
+      records.length === 0
+        ? "The list has no records to save."
+        : `Save the list's ${counted(records.length, "record")} as lines of JSON, with keys and values as they are stored.`,
     ),
     records.some(({ key, value }) => key?.isDecoded || value?.isDecoded) &&
       element(
@@ -60,7 +62,7 @@ export async function openExport(view, partitions, records, signal) {
     element("div", {}, copyButton("Copy command", "Command", commandText)),
   ];
   const unsubscribe = authorityFile.subscribe(() => show(command, commandText()));
-  await openForm({ title: "Export", fields, action: "Save", submit, isWide: true });
+  await openForm({ title: "Export", fields, action: records.length > 0 && "Save", submit, isWide: true });
   unsubscribe();
   closing.abort();
 }

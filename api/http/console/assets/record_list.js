@@ -194,10 +194,11 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
     table.setRows(records);
   }
 
-  /** The paths in the first records, those of later elements of lists left out. */
+  /** The paths in the first records, those of later elements of lists left out. Null if the list is empty. */
   function fields() {
+    if (!records?.length) return null;
     const inOrder = (record) => [...documentOf(record).fields].sort(([, one], [, other]) => one.from - other.from);
-    const found = (records ?? [])
+    const found = records
       .slice(0, MEASURED_MAX)
       .flatMap(inOrder)
       .filter(([, { steps }]) => !steps.some((step) => typeof step === "number" && step > 0));

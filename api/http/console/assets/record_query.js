@@ -124,8 +124,9 @@ export function createQueryBar(partitions, query, change, signal) {
 
   function showUnapplied() {
     const reason = place.whyUnapplied() || (text.value !== query.text && "press Enter to search");
-    update(unapplied, reason && element("small", { class: "warning-text" }, `Not applied yet: ${reason}.`));
-    unapplied.hidden = !reason;
+    const remark = reason ? `Not applied yet: ${reason}.` : timeAdvice(query.text);
+    update(unapplied, remark && element("small", { class: "warning-text" }, remark));
+    unapplied.hidden = !remark;
   }
 
   function refresh() {
@@ -148,6 +149,15 @@ export function createQueryBar(partitions, query, change, signal) {
     root.addEventListener(type, showUnapplied);
   refresh();
   return { root, unapplied, search, refresh };
+}
+
+/** A column shows a time in the user's zone, but a search reads the record. Returns null for a text without such a time. */
+function timeAdvice(text) {
+  const [, date, clock] = /(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d)/.exec(text) ?? [];
+  const ms = date ? timeOfInput(`${date}T${clock}`) : NaN;
+  if (Number.isNaN(ms)) return null;
+  const inUtc = new Date(ms).toISOString().slice(0, -5);
+  return `A search matches a time as the record has it, and not as a column shows it. For Avro, search the text ${inUtc}.`;
 }
 
 function createPlace(query, change, signal) {

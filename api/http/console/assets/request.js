@@ -7,6 +7,7 @@ import { OPERATIONS } from "../operations.js"; // made by the node
 import { createStore } from "./store.js";
 
 const LOGIN = `kraft.login ${HOME}`; // a proxy may have other clusters below other paths
+const OUTDATED_PASSWORD = "Your login is no longer accepted. Its password may have been changed, or its user deleted.";
 const ANSWER_MS = 60_000;
 const ELECTION_MS = 10_000; // a read waits so long for a new leader, or for a proxy to choose another node
 const PAUSE_MS = 500;
@@ -151,7 +152,7 @@ async function send(operation, parameters, { body, signal, mayRepeat, accept = "
         continue;
       }
       if (error.status === 401) {
-        const refusal = authorization ? error.message : (login.get().refusal ?? "Log in to see this page.");
+        const refusal = refusalOf(authorization, error);
         const isOfThisLogin = authorization === login.get().authorization;
         if (isOfThisLogin) keepLogin({ user: null, refusal, takesTokens: error.takesTokens });
         throw new DOMException(refusal, "AbortError"); // the login stands in the place of the page
@@ -165,6 +166,12 @@ async function send(operation, parameters, { body, signal, mayRepeat, accept = "
       if (tries <= 0) throw new RequestError(0, { message: `${node} closed the connection without a response.` });
     }
   }
+}
+
+/** Why the page needs a login, after a response with 401. A password that this tab has kept was right when it was typed. */
+function refusalOf(authorization, error) {
+  if (!authorization) return login.get().refusal ?? "Log in to see this page.";
+  return authorization.startsWith("Basic ") ? OUTDATED_PASSWORD : error.message;
 }
 
 /** `fetch` that waits for `Retry-After` after a 429, and retries. A 429 has changed nothing, so that is safe for any method. */
@@ -225,8 +232,12 @@ export async function logIn({ user, password, token }) {
   keepLogin({ user: token ? "token" : user, refusal: null, authorization, takesTokens: login.get().takesTokens });
 }
 
-export function logOut() {
-  keepLogin({ user: null, refusal: "You are logged out.", takesTokens: login.get().takesTokens });
+/** A cluster that needs no login shows its pages again. */
+export async function logOut() {
+  const loggedOut = { user: null, refusal: "You are logged out.", takesTokens: login.get().takesTokens };
+  keepLogin(loggedOut);
+  const response = await fetchAsUser(addressOf("getKafkaCluster")).catch(() => null);
+  if (response?.ok && login.get() === loggedOut) keepLogin({ ...loggedOut, refusal: null });
 }
 
 /** Before the tab goes to another node's address. A logout there could not reach the login that is stored for this one. */

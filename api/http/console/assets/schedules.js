@@ -10,6 +10,7 @@ import { createLazyCells } from "./lazy_cells.js";
 import { longName } from "./long_names.js";
 import { announce, notice } from "./notices.js";
 import { call } from "./request.js";
+import { userText } from "./rule_texts.js";
 import {
   cancelSchedule,
   canRunNow,
@@ -233,7 +234,7 @@ async function openSchedule(topic, row, onChange) {
     ["Last run", lastRun(row)],
     ["Repeats", repetition(row)],
     ["Missed", count(row.missed_count)],
-    ["Owner", row.owner],
+    ["Owner", userText(row.owner)],
   ]);
   const fields = [facts, row.obstacle && notice("bad", withCode(row.obstacle)), record];
   const others = [

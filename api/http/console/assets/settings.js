@@ -108,7 +108,7 @@ export function createNodeSettings(broker_id) {
 /** `scopes`: where a value can be set, the nearest last. `isLong`: all other settings are folded away too. */
 function createSettings({ scopes, common, isLong = false, readOnlyReason = null, actions = [], read }) {
   const ending = new AbortController();
-  const place = element("div", { class: "settings" });
+  const place = element("div", { class: "settings" }, element("p", { class: "muted" }, "Loading…"));
   const search = searchBox("Search settings", "", showSections);
   const opened = new Map(isLong ? [] : [["Other", true]]).set("Changed", true).set("Common", true);
   let settings = null;

@@ -110,20 +110,22 @@ async function readSettings(read, topic) {
   return new Map(data.filter((row) => row.topic_name === topic).map((row) => [row.name, row.value]));
 }
 
+const isOnlyCompacted = (settings) => settings.get("cleanup.policy") === "compact";
 const refusal = (text) => ({ content: notice("warning", text), plan: null });
 
 /** The preview of a trim. `endOf(partition)` returns the first offset to keep, or 0 to leave the partition alone. */
 async function previewTrim(read, topic, endOf) {
   const { topic_id } = await read("getKafkaTopic", { topic });
   const [settings, { data }] = await Promise.all([readSettings(read, topic), read("listKafkaPartitions", { topic })]);
-  if (settings.get("cleanup.policy") === "compact")
+  if (isOnlyCompacted(settings))
     return refusal(`${topic} is compacted, so its records can't be deleted. First add “delete” to its cleanup.policy.`);
   const silent = data.find((row) => row.high_watermark === null && endOf(row) !== 0);
   if (silent) throw new Error(`The leader of partition ${silent.partition_id} does not respond.`);
   const trimmed = data.filter((row) => endOf(row) > (row.log_start_offset ?? 0));
   if (trimmed.length === 0) return refusal("There are no such records, so nothing would be deleted.");
   const beyond = trimmed.find((row) => endOf(row) > row.high_watermark);
-  if (beyond) return refusal(`The partition ends at offset ${count(beyond.high_watermark)}.`);
+  if (beyond)
+    return refusal(`That is beyond the partition's end. To delete all its records, enter ${beyond.high_watermark}.`);
 
   const partitions = trimmed.map((row) => ({
     topic_name: topic,
@@ -169,7 +171,10 @@ export function trimPartition(topic, { partition_id, log_start_offset, high_wate
     title: `Trim partition ${partition_id} of ${topic}`,
     action: "Delete records",
     nameToType: topic,
-    fields: field("Delete all records before offset", before, hint),
+    async fields(read) {
+      before.disabled = isOnlyCompacted(await readSettings(read, topic)); // the preview then says why, at once
+      return field("Delete all records before offset", before, hint);
+    },
     watched: [before],
     preview: (read) =>
       previewTrim(read, topic, (row) => (row.partition_id === partition_id ? before.valueAsNumber : 0)),

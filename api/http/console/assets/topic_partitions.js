@@ -110,11 +110,12 @@ export function troubleBadge(partitions) {
 }
 
 function partitionCell(one) {
-  return [`${one.partition_id} `, troubleBadge([one]), one.adding_replica_ids.length > 0 && badge("moving")];
+  return [String(one.partition_id), " ", troubleBadge([one]), one.adding_replica_ids.length > 0 && badge("moving")];
 }
 
 function replicasCell(one) {
-  return one.replica_ids.map((id) =>
-    one.in_sync_replica_ids.includes(id) ? `${id} ` : [badge(String(id), "warning"), " "],
-  );
+  return one.replica_ids.map((id) => [
+    one.in_sync_replica_ids.includes(id) ? String(id) : badge(String(id), "warning"),
+    " ",
+  ]);
 }

@@ -5,7 +5,7 @@ import { changeOf } from "./consequences.js";
 import { openForm } from "./dialog.js";
 import { badge, choice, element, pageHead, show } from "./elements.js";
 import { keepLoaded, tiles } from "./figures.js";
-import { count, duration, exactDuration } from "./format.js";
+import { count, counted, duration, exactDuration } from "./format.js";
 import { notice } from "./notices.js";
 import { call, ifDenied } from "./request.js";
 import { debounce } from "./store.js";
@@ -86,7 +86,11 @@ function openList(root, route) {
         ifDenied({ data: [], unanswered: [], total_count: 0 }),
       ),
     ]);
-    show(total, ids.total_count > ids.data.length && `first ${count(ids.data.length)} of `, count(ids.total_count));
+    show(
+      total,
+      ids.total_count > ids.data.length && `first ${count(ids.data.length)} of `,
+      counted(ids.total_count, "id"),
+    );
     table.setRows(ids.data);
     showTroubles(hanging, [...ids.unanswered, ...hanging.unanswered]);
   }

@@ -8,13 +8,14 @@ import { openForm } from "./dialog.js";
 import { element, field, select, show } from "./elements.js";
 import { textInput } from "./form.js";
 import { indented, isJson } from "./json_text.js";
-import { errorNotice } from "./notices.js";
+import { errorNotice, notice } from "./notices.js";
 import { prose } from "./prose.js";
 import { fetchAsUser } from "./request.js";
 import { plainType, resolve, sampleOf } from "./schema_text.js";
 
 const SHOWN_MAX = 200_000;
 const JSON_TYPE = "application/json";
+const TEXT_BODIES = /\/(lines|webhook)$/; // these take any bytes, and so also text
 /** The fields of a body that name a topic, group, user or node, or hold a secret. */
 const NAMING =
   /topic|group|subject|path|^refs?$|resource_name|user|principal|owner|replicas$|broker|node|leader|password|verifiers/;
@@ -37,8 +38,12 @@ export function createTrial(operation, document, signal) {
   const example =
     content && (content.example ?? (mediaType.endsWith("json") ? sampleOf(content.schema, document) : ""));
   const text = typeof example === "string" ? example : JSON.stringify(example, withoutNames, 2);
+  const isBinary = Boolean(content) && !mediaType.endsWith("json") && !TEXT_BODIES.test(operation.path);
+  const obstacle = obstacleOf(operation, content, isBinary);
+  const file = isBinary && textInput({ value: "body.bin", required: true });
   const body =
     content &&
+    !isBinary &&
     element("textarea", {
       rows: Math.min(14, text.split("\n").length + 1),
       spellcheck: "false",
@@ -62,10 +67,10 @@ export function createTrial(operation, document, signal) {
     );
     const query = new URLSearchParams(at("query").map((one) => [one.name, one.input.value]));
     const headers = Object.fromEntries(at("header").map((one) => [one.name, one.input.value]));
-    if (body) headers["Content-Type"] = mediaType;
+    if (content) headers["Content-Type"] = mediaType;
     return {
       address: query.size ? `${path}?${query}` : path,
-      options: { method: operation.method, headers, body: body?.value },
+      options: { method: operation.method, headers, body: body ? body.value : undefined },
     };
   }
 
@@ -75,10 +80,11 @@ export function createTrial(operation, document, signal) {
       "curl -sS",
       operation.path.endsWith(":stream") && "-N",
       ...curlAccess(),
-      options.method !== (body ? "POST" : "GET") && `-X ${options.method}`,
+      options.method !== (content ? "POST" : "GET") && `-X ${options.method}`,
       quoted((connection.get().node ?? HOME) + address),
       ...Object.entries(options.headers).map(([name, value]) => `-H ${quoted(`${name}: ${value}`)}`),
       body && `--data-raw ${quoted(options.body)}`,
+      file && `--data-binary ${quoted(`@${file.value}`)}`,
     ];
     return parts.filter(Boolean).join(" ");
   }
@@ -145,6 +151,7 @@ export function createTrial(operation, document, signal) {
 
   function send(event) {
     event.preventDefault();
+    if (obstacle) return;
     if (isWrite) return confirmAndSend(request());
     exchange(request()).catch((error) => error.name === "AbortError" || answer.append(errorNotice(error)));
   }
@@ -158,6 +165,7 @@ export function createTrial(operation, document, signal) {
     { class: "trial", onsubmit: send, oninput: showCommand },
     inputs.length > 0 && element("div", { class: "columns" }, inputs),
     body && field(["Body ", element("small", {}, mediaType)], body),
+    file && field(["File with the body ", element("small", {}, mediaType)], file),
     content?.schema &&
       mediaType.endsWith("json") &&
       element(
@@ -168,11 +176,18 @@ export function createTrial(operation, document, signal) {
       ),
     authorityField(signal),
     command,
-    element("div", { class: "toolbar" }, button, stop, copyButton("Copy command", "Command", commandText)),
+    obstacle && notice("", `${obstacle} Copy the command, and run it in a shell.`),
+    element("div", { class: "toolbar" }, !obstacle && button, stop, copyButton("Copy command", "Command", commandText)),
     answer,
   );
   for (const store of [connection, authorityFile]) signal.addEventListener("abort", store.subscribe(showCommand));
   return form;
+}
+
+/** Why the form can't send this operation, or null. */
+function obstacleOf(operation, content, isBinary) {
+  if (content && operation.method === "GET") return "A browser can't send a GET request with a body.";
+  return isBinary ? "This form can't send a binary body." : null;
 }
 
 /** The media type and the content of the body; JSON if the operation takes it. */

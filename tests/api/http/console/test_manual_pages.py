@@ -59,14 +59,29 @@ async def test_the_manual_serves_no_other_files(api, name):
         ("```\n<!-- code -->\n```", "<pre><code>&lt;!-- code --&gt;\n</code></pre>"),
         ("## A `kill -9`, and after", '<h2 id="a-kill--9-and-after">A <code>kill -9</code>, and after</h2>'),
         ("[a](../guides/queues.md#b)", '<p><a href="../guides/queues.md#b">a</a></p>'),
-        ("[a](../../examples/celery_tasks.py)", "<p><a>a</a></p>"),
-        ("[a](../../README.md)", "<p><a>a</a></p>"),
+        ("[a](../../examples/celery_tasks.py)", '<p><a href="../project/examples/celery_tasks.py">a</a></p>'),
+        ("[a](../../README.md#b)", '<p><a href="../project/README.md#b">a</a></p>'),
+        ("[*a*](../../tests/suites.py) b", "<p><em>a</em> (tests/suites.py in Kraft's source) b</p>"),
         ("[a](../../CHANGELOG.md#b)", '<p><a href="../CHANGELOG.md#b">a</a></p>'),
         ("[a](javascript:x)", "<p>[a](javascript:x)</p>"),
     ],
 )
-def test_markup_stays_text_and_a_link_that_leaves_the_manual_is_plain(markdown, html):
+def test_markup_stays_text_and_a_link_leads_to_its_file_or_names_it(markdown, html):
     assert article(markdown) == html
+
+
+@pytest.mark.ci
+async def test_an_example_and_the_pages_beside_the_manual_are_served_with_working_links(api):
+    for page in "README.md", "SECURITY.md", "examples/README.md", "scripts/bench/results/nodes.md":
+        address = f"/console/manual/project/{page}"
+        html = (await api("GET", address)).body.decode().partition("<article>")[2]
+        links = {urljoin(address, link) for link in re.findall(r'(?:href|src)="([^"#:]+)["#]', html)}
+        assert links, page
+        for link in sorted(links)[:: max(1, len(links) // 5)]:
+            assert (await api("GET", link)).status == 200, (page, link)
+    example = await api("GET", "/console/manual/project/examples/celery_tasks.py")
+    assert (example.status, example.headers["Content-Type"]) == (200, "text/plain; charset=utf-8")
+    assert (await api("GET", "/console/manual/project/tests/suites.py")).status == 404
 
 
 async def test_the_changelog_is_served_and_links_to_the_pages(api):
@@ -107,3 +122,8 @@ async def test_the_search_has_every_heading_of_every_page_without_a_login(api):
     for name, headings in pages.items():
         html = (await api("GET", f"/console/manual/{name}")).body.decode()
         assert [heading["anchor"] for heading in headings] == re.findall(r'<h\d id="([^"]*)"', html), name
+
+
+async def test_the_redirect_of_docs_keeps_its_query(api):
+    async with api.cluster.client.get(api.cluster.url("/docs?operation=a%26b"), allow_redirects=False) as answer:
+        assert answer.headers["Location"] == "console/docs?operation=a%26b"
