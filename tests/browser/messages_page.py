@@ -36,7 +36,7 @@ def stored(cluster, topic, place):
 
 
 def address(cluster, topic="", query="", node=1):
-    return f"http://127.0.0.1:{cluster[node].port}/console" + (f"/messages?topic={topic}{query}" if topic else "")
+    return f"http://127.0.0.1:{cluster[node].port}/console" + (f"/topics?topic={topic}{query}" if topic else "")
 
 
 def rows(tab):
