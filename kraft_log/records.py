@@ -12,8 +12,8 @@ from typing import Any, Final, Literal, NamedTuple, TypeAlias, TypeVar, overload
 import msgspec
 from msgspec import Struct, field
 
-from kraft_log.core.hidden_locals import hide_locals
-from kraft_log.core.json_unions import decoder_of
+from kraft_log._hidden_locals import hide_locals
+from kraft_log._json_unions import decoder_of
 
 T = TypeVar("T")
 _decode_json: Final = msgspec.json.Decoder().decode

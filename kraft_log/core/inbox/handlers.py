@@ -5,8 +5,8 @@ from __future__ import annotations
 import inspect
 from typing import TYPE_CHECKING, Any
 
+from kraft_log._json_unions import decoder_of
 from kraft_log.core.inbox.transactions import wait_for
-from kraft_log.core.json_unions import decoder_of
 from kraft_log.core.queues.handlers import signature_of
 from kraft_log.records import Record
 
