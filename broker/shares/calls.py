@@ -335,7 +335,7 @@ class LetterAction(IntEnum):
     COUNT = 3
     """Like `LOOK`, but without checking that the job's record is still there."""
     FIND = 4
-    """Like `LOOK`, but a letter counts as cleared if its job has had another end since (metadata version 17)."""
+    """Like `LOOK`, but a letter counts as cleared if its job may have had another end since (metadata version 17)."""
 
 
 class LetterFate(IntEnum):
@@ -358,9 +358,11 @@ class LetterFate(IntEnum):
     SCATTERED = 8
     """Clearing the letter would divide the waiting letters into too many ranges."""
     NOT_EXPIRED = 9
-    """The job's offset is still in the log. This fate and the following ones only answer `CheckLetterCopy`."""
+    """The job's offset is still in the log. This fate and the next two only answer `CheckLetterCopy`."""
     COMPACTED = 10
     NO_TRUE_COPY = 11
+    DOUBTFUL = 12
+    """The job has ended again after a replay, and the queue has forgotten how (metadata version 17)."""
 
 
 class LetterClaim(NamedTuple):

@@ -163,7 +163,31 @@ async def test_q2_a_letter_that_outlasts_a_replay_does_not_revive_its_cancelled_
     assert await cancel(queue, refs[1]) == "cancelled"
     assert await states(queue, refs[1:]) == ["finished" if is_remembered else "unknown"]
 
-    assert (await retry(queue))["dead_count"] == 0
+    assert (await retry(queue))["dead_count"] == (0 if is_remembered else 1)
+    assert values(await queue.acquire(**WAIT)) == ["first"]
+
+
+@pytest.mark.parametrize("is_trimmed", [False, True])
+async def test_q2_only_a_discard_clears_the_letter_of_a_replayed_job_whose_end_is_forgotten(
+    nodes, capfd, monkeypatch, is_trimmed
+):
+    monkeypatch.setattr(cancels, "REMEMBERED_MAX", 0)
+    queue, refs = await declared(nodes, "first", "skipped", "cancelled")
+    await work(queue, "reject", "reject")
+    await seek(queue, offset=1)
+    await seek(queue, offset=2)
+    assert await cancel(queue, refs[2]) == "cancelled"
+    if is_trimmed:
+        await trim(queue, 3)
+
+    command = "group", "retry", queue.name
+    for options in (["--dry-run"], ["--resend", "-y"]):
+        code, output = await run_command(nodes, capfd, *command, *options)
+        assert (code, "the queue has forgotten how" in output) == (1, True), output
+    await queue.described(dead_count=1)
+    for options in (["--dry-run", "--reason", "reject"], ["--dry-run", 1], [1]):
+        assert (await run_command(nodes, capfd, *command, "--discard", *options))[0] == 0
+    await queue.described(dead_count=0)
     assert values(await queue.acquire(**WAIT)) == ["first"]
 
 
