@@ -7,7 +7,7 @@ on meanwhile is not missed. Nothing is stored for a job that is not cancelled.
 
 import asyncio
 from collections.abc import AsyncIterator
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 from msgspec import Struct, structs
 
@@ -45,6 +45,9 @@ _TOO_LONG: Final = "too many records would have to be searched for it"
 _LOST_LETTERS: Final = (
     "it is finished or dead: some dead letters have left their topic, or there are too many to search"
 )
+_MAY_BE_RESENT: Final = "its resent copy is cancelled, but its dead letter still waits: discard that, and cancel again"
+_TELLING_STATES: Final = ("running", "waiting", "delayed", "unknown", "dead", "finished", "discarded", "gone")
+"""Of several copies of a job, the one whose state comes first here stands for the job."""
 _ERRORS: Final = {404: "the queue does not exist, or does not read the job's topic"}
 
 Headers = list[tuple[str, bytes]]
@@ -89,7 +92,7 @@ class CancelRefResponse(Answer):
     result: Literal["cancelled", "requested", "finished", "dead", "discarded", "gone", "unknown"]
     """After `cancelled` the job never begins. After `requested` it is running, and gets no further delivery.
 
-    Any other value is the state of a job that was left alone.
+    Any other value is the state of a job that was left alone, or of which a resent copy may still run or has run.
     """
     job: JobStateData
 
@@ -139,6 +142,21 @@ async def post_cancel_ref(received: GroupRequest, body: CancelRefRequest) -> Can
 
 class _OutOfTimeError(Exception):
     """A search has lasted for `WORK_S`."""
+
+
+class _Match(NamedTuple):
+    """A record that a search has found."""
+
+    partition: int
+    offset: int
+    digest: str
+    """The digest of the record's value."""
+    may_be_copy: bool
+    """Whether the record came later than is usual, or an earlier match in its partition may have been deleted."""
+
+
+def _rank_among_copies(job: JobStateData) -> tuple[int, bool]:
+    return _TELLING_STATES.index(job.state), job.is_cancelled
 
 
 class _Trail:
@@ -207,20 +225,39 @@ class _Trail:
             return cancelled if self._cancels else structs.replace(self._unplaced, state="scheduled", delivery_count=0)
         # A cancel frees a deduplication id, so even a cancelled job may have been enqueued again, and written.
         headers = [(ID_HEADER, job.schedule_id.encode()), (DUE_HEADER, b"%d" % due_ms)]
-        async for partition, offset, digest in self._search(topic, headers, due_ms, due_ms + USUAL_DELAY_MS):
-            if job.digest not in (None, digest):
+        async for match in self._search(topic, headers, due_ms, due_ms + USUAL_DELAY_MS):
+            if job.digest not in (None, match.digest):
                 continue
-            found = await self._written(topic, WrittenJob(topic.name, partition, offset, digest))
+            found = await self._matched(topic, match)
+            is_settled = found.state in ("running", "waiting", "delayed", "finished") and not found.is_cancelled
+            if match.may_be_copy and (self._cancels or not is_settled):
+                found = await self._with_other_copies(topic, headers, due_ms, match, found)
             # A repeated cancel does this too, because the first one may have failed between its two steps.
             has_ended = self._cancels and found.is_cancelled and found.state != "running"
             if has_ended and node.image.cluster_metadata_version >= features.FREED_DEDUPLICATION_IDS:
-                await schedules.free_deduplication_id(topic, job.schedule_id, due_ms, digest)
+                await schedules.free_deduplication_id(topic, job.schedule_id, due_ms, match.digest)
             return found
         if fate == "cancelled":
             return cancelled
         if (letter := await self._find_letter(topic, headers, due_ms, job.digest)) is not None:
             return self._dead(letter)
         return self._without_place("gone", _NO_RECORD)
+
+    async def _with_other_copies(
+        self, topic: Topic, headers: Headers, due_ms: int, first: _Match, found: JobStateData
+    ) -> JobStateData:
+        """Follow the copies behind `first`, whose state is `found`. A resend writes to the job's own partition (Q2)."""
+        # The letter is looked for first, because a resend discards it only after it has written the copy.
+        letter = await self._find_letter(topic, headers, due_ms, first.digest)
+        async for match in self._search(topic, headers, due_ms, behind=first):
+            if match.digest == first.digest and match.offset > first.offset:
+                found = min(found, await self._matched(topic, match), key=_rank_among_copies)
+        if found.is_cancelled and letter is not None:
+            return self._without_place("unknown", _MAY_BE_RESENT)
+        return found
+
+    async def _matched(self, topic: Topic, match: _Match) -> JobStateData:
+        return await self._written(topic, WrittenJob(topic.name, match.partition, match.offset, match.digest))
 
     async def _written(self, topic: Topic, job: WrittenJob) -> JobStateData:
         if job.partition >= len(topic.partitions):
@@ -289,25 +326,35 @@ class _Trail:
         origin = {"group": self._received.group_id, "topic": topic.name}
         headers = headers + [(HEADER_PREFIX + name, text.encode()) for name, text in origin.items()]
         since_ms = earliest_letter_ms(node, topic, letters_topic, job_ms)
-        async for partition, offset, found_digest in self._search(letters_topic, headers, since_ms):
+        async for partition, offset, found_digest, _ in self._search(letters_topic, headers, since_ms):
             if digest in (None, found_digest) and (letter := await waiting_letter(self._received, partition, offset)):
                 return letter
         return None
 
     async def _search(
-        self, topic: Topic, headers: Headers, since_ms: int, likely_until_ms: int | None = None
-    ) -> AsyncIterator[tuple[int, int, str]]:
-        """Yield the partition, the offset and the value's digest of the records from `since_ms` on with these headers.
+        self,
+        topic: Topic,
+        headers: Headers,
+        since_ms: int,
+        likely_until_ms: int | None = None,
+        *,
+        behind: _Match | None = None,
+    ) -> AsyncIterator[_Match]:
+        """Yield the records from `since_ms` on that have these headers.
 
-        The partitions take turns, with one page each. Raises _OutOfTimeError.
+        The partitions take turns, with one page each. With `behind`, only the rest of that record's partition is
+        searched. Raises _OutOfTimeError.
         """
         context = self._received.context
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + WORK_S
         self._may_have_lost = False
+        shortened = set[int]()
+        indexes = range(len(topic.partitions)) if behind is None else [behind.partition]
+        start = 0 if behind is None else behind.offset + 1
         calls = [
-            SearchRecords(SharedPartition(topic.topic_id, index), headers, 0, None, since_ms, likely_until_ms)
-            for index in range(len(topic.partitions))
+            SearchRecords(SharedPartition(topic.topic_id, index), headers, start, None, since_ms, likely_until_ms)
+            for index in indexes
         ]
         while calls:
             if loop.time() > deadline_s:
@@ -316,8 +363,11 @@ class _Trail:
             pages = await asyncio.gather(*(call_leader(context, call.partition, call, is_write=False) for call in sent))
             for call, page in zip(sent, pages, strict=True):
                 self._may_have_lost |= page.may_have_lost
+                index = call.partition.partition
+                if page.may_have_lost:
+                    shortened.add(index)
                 for offset, digest in page.matches:
-                    yield call.partition.partition, offset, digest
+                    yield _Match(index, offset, digest, may_be_copy=index in shortened or call.until_ms is None)
                 if page.next_offset < page.end_offset:
                     calls.append(structs.replace(call, offset=page.next_offset, end_offset=page.end_offset))
                 elif call.until_ms is not None:

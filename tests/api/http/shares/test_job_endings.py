@@ -256,3 +256,21 @@ async def test_the_reference_of_a_scheduled_job_follows_its_resent_copy(nodes, c
     await trim(queue, 1)
     assert (await run_command(nodes, capfd, "group", "retry", queue.name, "--resend", "-y"))[0] == 0
     assert (await states(queue, [ref]), await cancel(queue, ref)) == (["waiting"], "cancelled")
+
+
+async def test_q2_a_cancel_is_unknown_while_the_job_can_be_resent_and_then_ends_all_copies(nodes, capfd, monkeypatch):
+    queue, _ = await declared(nodes)
+    ref = await schedule(queue, "dies", delay_s=0)
+    await work(queue, "reject")
+    await trim(queue, 1)
+    resend = "group", "retry", queue.name, "--resend", "-y"
+    with monkeypatch.context() as interrupted:
+        interrupted.setattr(LetterBook, "can_remove", Mock(side_effect=[True, False]))  # the discard fails
+        assert (await run_command(nodes, capfd, *resend))[0] != 0
+    assert await states(queue, [ref]) == ["waiting"]
+    assert (await cancel(queue, ref), await states(queue, [ref])) == ("unknown", ["unknown"])
+    await queue.described(lag=0, dead_count=1)
+
+    assert (await run_command(nodes, capfd, *resend))[0] == 0
+    assert (await states(queue, [ref]), await cancel(queue, ref)) == (["waiting"], "cancelled")
+    await queue.described(lag=0, cancelled_count=2)
