@@ -44,6 +44,8 @@ from api.http.routing.consequences import (
     Consequence,
     Proposal,
     ProposedRequest,
+    Replaying,
+    Seeking,
     Skipping,
     confirmed,
     loss_now,
@@ -185,12 +187,20 @@ async def reset_consequences(
         sentence = f"This runs up to {jobs}, because the queue has forgotten its oldest cancels."
         yield confirmed(protection_ends(sentence, cancelled_jobs=cancelled_count))
     if wanted.to != "earliest":
-        yield _skipping(proposed, wanted, creates_queue=is_share)
+        seeking = _seeking(proposed, wanted, [row for row in rows if row.skipped_count != 0])
+        yield Skipping(seeking.group_id, seeking.partitions, seeking.new_offset, creates_queue=is_share)
+    uncounted = [row for row in rows if row.cancelled_count is None and row.replayed_count != 0]
+    wishes = {wanted.is_replay if row.is_replay is None else row.is_replay for row in uncounted}
+    if wanted.offsets is None and wanted.to != "latest":
+        wishes.add(True if wanted.to == "earliest" and wanted.is_replay is None else wanted.is_replay)
+    if wishes - {False}:
+        seeking = _seeking(proposed, wanted, uncounted)
+        yield Replaying(seeking.group_id, seeking.partitions, seeking.new_offset, is_forced=True in wishes)
 
 
-def _skipping(proposed: ProposedRequest, wanted: GroupOffsetReset, *, creates_queue: bool) -> Skipping:
-    """Return the moves that may skip jobs. The judge knows the group's present offsets."""
-    given = {(row.topic_name, row.partition_id): row.offset for row in wanted.offsets or () if row.skipped_count != 0}
+def _seeking(proposed: ProposedRequest, wanted: GroupOffsetReset, rows: list[NewOffset]) -> Seeking:
+    """Return the reset's moves, but of its `offsets` only these `rows`. The judge knows the group's present offsets."""
+    given = {(row.topic_name, row.partition_id): row.offset for row in rows}
     named: list[tuple[str, int]] | None = None
     if wanted.offsets is not None:
         named = list(given)
@@ -203,7 +213,7 @@ def _skipping(proposed: ProposedRequest, wanted: GroupOffsetReset, *, creates_qu
     context = proposed.context
     moment = None if wanted.timestamp is None else timestamp_ms(wanted.timestamp, 0)
     shift = wanted.shift
-    offset = MAX_INT64 if wanted.offset is None else wanted.offset
+    offset = MAX_INT64 if wanted.to == "latest" else wanted.offset or 0
 
     async def new_offset(topic: Topic, partition: int, old_offset: int) -> int:
         if moment is not None:
@@ -211,7 +221,7 @@ def _skipping(proposed: ProposedRequest, wanted: GroupOffsetReset, *, creates_qu
             return int(found["offset"])
         return given.get((topic.name, partition), offset) if shift is None else old_offset + shift
 
-    return Skipping(proposed.parameters["group"], named, new_offset, creates_queue)
+    return Seeking(proposed.parameters["group"], named, new_offset)
 
 
 @route(

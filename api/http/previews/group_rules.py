@@ -7,6 +7,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Container, Iterator, Sequence
 from contextlib import suppress
+from uuid import UUID
 
 from api.http.previews import usage as usage_module
 from api.http.previews.lost_work import jobs_before, keeps_unread_jobs, lost_schedules, shortening_at
@@ -16,11 +17,14 @@ from api.http.protocol.errors import ApiError
 from api.http.routing.consequences import (
     Consequence,
     GroupDeletion,
+    Replaying,
+    Seeking,
     Skipping,
     caused_by,
     confirmed,
     loss_later,
     loss_now,
+    protection_ends,
 )
 from broker.groups.lag.standstill import total_lag
 from broker.node import Node
@@ -154,26 +158,87 @@ async def _resolve(
     node: Node, proposal: Skipping, queue: ReadingQueue | None
 ) -> tuple[list[Topic], dict[str, dict[int, int]]]:
     """Return the topics in which the queue moves forward, and its new offsets there. An unknown one is the end."""
-    present = {(each.topic_id, each.partition): each.start_offset for each in (queue.partitions if queue else ())}
-    partitions = proposal.partitions
-    if partitions is None:
-        partitions = [
-            (topic.name, index) for topic in _topics_of(node, queue) for index in range(len(topic.partitions))
-        ]
+    present = _starts_of(queue)
     topics = {}
     skips = defaultdict[str, dict[int, int]](dict)
     deadline_s = asyncio.get_running_loop().time() + usage_module.COUNTING_S
     pace = Pace()
-    for name, index in partitions:
-        if (topic := node.image.topic(name)) is None or index >= len(topic.partitions):
-            continue
+    for topic, index in _moving(node, proposal, queue):
         old_offset = present.get((topic.topic_id, index), 0)
-        new_offset = MAX_INT64
-        with suppress(ApiError, RefusedError, TimeoutError):
-            async with asyncio.timeout_at(deadline_s):
-                new_offset = await proposal.new_offset(topic, index, old_offset)
-        if new_offset > old_offset:
-            topics[name] = topic
-            skips[name][index] = new_offset
+        new_offset = await _new_offset(proposal, topic, index, old_offset, deadline_s)
+        if new_offset is None or new_offset > old_offset:
+            topics[topic.name] = topic
+            skips[topic.name][index] = MAX_INT64 if new_offset is None else new_offset
         await pace.pause_if_due()
     return list(topics.values()), skips
+
+
+async def judge_replays(node: Node, proposals: Sequence[Replaying]) -> AsyncIterator[Consequence]:
+    """Yield the cancelled jobs that the queues may run, because they have forgotten the cancels (Q2)."""
+    usage = await _read_seeking_groups(node, proposals)
+    forgotten = (each for queue in usage.queues.values() for each in queue.forgotten_cancels or ())
+    await usage.read_bounds((each.topic_id, each.partition) for each in forgotten)
+    deadline_s = asyncio.get_running_loop().time() + usage_module.COUNTING_S
+    pace = Pace()
+    for proposal in proposals:
+        name = proposal.group_id
+        jobs_count = 0 if usage.knows(name) else None
+        if name in usage.queues:
+            jobs_count = await _count_cancelled(node, usage, proposal, deadline_s)
+        if jobs_count != 0:
+            sentence = f"Could not count the cancelled jobs that group {name} runs if it has forgotten their cancels."
+            if jobs_count is not None:
+                jobs = counted(jobs_count, "cancelled job")
+                sentence = f"This runs up to {jobs}, because queue {name} has forgotten its oldest cancels."
+            (consequence,) = caused_by([proposal], [protection_ends(sentence, cancelled_jobs=jobs_count)])
+            yield confirmed(consequence)
+        await pace.pause_if_due()
+
+
+async def _count_cancelled(node: Node, usage: Usage, proposal: Replaying, deadline_s: float) -> int | None:
+    """Return at most how many cancelled jobs a replay runs, or None if it may run any number."""
+    queue = usage.queues[proposal.group_id]
+    present = _starts_of(queue)
+    forgotten = {(each.topic_id, each.partition): each for each in queue.forgotten_cancels or ()}
+    suspects = present if queue.forgotten_cancels is None else forgotten
+    jobs_count = 0
+    pace = Pace()
+    for topic, index in _moving(node, proposal, queue):
+        await pace.pause_if_due()
+        if (key := (topic.topic_id, index)) not in suspects:
+            continue
+        old_offset = present.get(key, 0)
+        new_offset = await _new_offset(proposal, topic, index, old_offset, deadline_s) or 0
+        if new_offset >= old_offset and not proposal.is_forced:
+            continue
+        if key not in forgotten or not may_describe_topic(topic.name):
+            return None
+        first_offset = max(new_offset, usage.bounds[key].start_offset if key in usage.bounds else 0)
+        jobs_count += min(forgotten[key].jobs_count, max(0, forgotten[key].end_offset - first_offset))
+    return jobs_count
+
+
+async def _read_seeking_groups(node: Node, proposals: Sequence[Seeking]) -> Usage:
+    return await read_usage(node, group_ids=(proposal.group_id for proposal in proposals))
+
+
+def _starts_of(queue: ReadingQueue | None) -> dict[tuple[UUID, int], int]:
+    return {(each.topic_id, each.partition): each.start_offset for each in (queue.partitions if queue else ())}
+
+
+def _moving(node: Node, proposal: Seeking, queue: ReadingQueue | None) -> Iterator[tuple[Topic, int]]:
+    """Yield the existing partitions that a seek concerns."""
+    if proposal.partitions is None:
+        yield from ((topic, index) for topic in _topics_of(node, queue) for index in range(len(topic.partitions)))
+        return
+    for name, index in proposal.partitions:
+        if (topic := node.image.topic(name)) is not None and index < len(topic.partitions):
+            yield topic, index
+
+
+async def _new_offset(proposal: Seeking, topic: Topic, index: int, old_offset: int, deadline_s: float) -> int | None:
+    """Return where a seek leads in one partition, or None if its leader does not say that in time."""
+    with suppress(ApiError, RefusedError, TimeoutError):
+        async with asyncio.timeout_at(deadline_s):
+            return await proposal.new_offset(topic, index, old_offset)
+    return None

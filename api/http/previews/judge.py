@@ -32,6 +32,7 @@ _RULES: Final[Mapping[type[Proposal], Callable[[Node, Sequence[Any]], AsyncItera
     declared.Emptying: record_rules.judge_emptyings,
     declared.Trimming: record_rules.judge_trims,
     declared.Skipping: group_rules.judge_skips,
+    declared.Replaying: group_rules.judge_replays,
     declared.GroupDeletion: group_rules.judge_group_deletions,
     declared.BrokerRemoval: cluster_rules.judge_broker_removals,
 }
@@ -102,7 +103,7 @@ class Judge:
                 return len(topic.partitions)
             case declared.Trimming():
                 return 0
-            case declared.Skipping(partitions=[*partitions]):
+            case declared.Seeking(partitions=[*partitions]):
                 return len(partitions)
             case declared.BrokerSettings():
                 return partitions_count(self._node.image.topics.values())

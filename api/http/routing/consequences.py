@@ -112,15 +112,29 @@ class GroupDeletion(Proposal):
 
 
 @dataclass(frozen=True)
-class Skipping(Proposal):
-    """A group moves. If it is a queue, it finishes all jobs before its new offsets."""
+class Seeking(Proposal):
+    """A group moves."""
 
     group_id: str
     partitions: Sequence[tuple[str, int]] | None
     """The topics' names and the partitions. None stands for all partitions of the group's topics."""
     new_offset: Callable[[Topic, int, int], Awaitable[int]]
     """Returns the new offset in a topic's partition, given the present one. It may ask the partition's leader."""
+
+
+@dataclass(frozen=True)
+class Skipping(Seeking):
+    """If the group is a queue, it finishes all jobs before its new offsets."""
+
     creates_queue: bool
+
+
+@dataclass(frozen=True)
+class Replaying(Seeking):
+    """If the group is a queue and moves back, it runs all jobs from its new offsets on again."""
+
+    is_forced: bool
+    """Whether it does so even if it does not move back."""
 
 
 @dataclass(frozen=True)

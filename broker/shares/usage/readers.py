@@ -15,6 +15,7 @@ from broker.groups.offsets import PartitionLags
 from broker.groups.share.settings import Presets
 from broker.shares.context import ShareContext
 from broker.steps import Pace
+from metadata import features
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container
@@ -44,7 +45,17 @@ class JobProgress(NamedTuple):
     lag: int | None
 
 
-class ReadingQueue(Struct, frozen=True):
+class ForgottenCancels(NamedTuple):
+    """The cancelled jobs of a partition that a replay would run, because the queue no longer knows their offsets."""
+
+    topic_id: UUID
+    partition: int
+    jobs_count: int
+    end_offset: int
+    """They all lie below this offset."""
+
+
+class ReadingQueue(Struct, frozen=True, omit_defaults=True):
     group_id: str
     presets: Presets | None
     letter_topic: str
@@ -53,6 +64,8 @@ class ReadingQueue(Struct, frozen=True):
     topic_ids: list[UUID]
     """The asked topics from which the queue takes jobs, or all its topics if the queue itself was asked for."""
     partitions: list[JobProgress]
+    forgotten_cancels: list[ForgottenCancels] | None = None
+    """Only if the queue itself was asked for, and from metadata version 17 on."""
 
 
 class ReadingGroup(Struct, frozen=True):
@@ -136,6 +149,7 @@ def _describe(
 ) -> ReadingQueue:
     is_named = queue.group_id in call.group_ids
     asked = [view for view in views if is_named or view.partition.topic_id in call.topic_ids]
+    tells_cancels = is_named and context.node.image.cluster_metadata_version >= features.KNOWN_OUTCOMES
     return ReadingQueue(
         group_id=queue.group_id,
         presets=queue.presets,
@@ -143,7 +157,16 @@ def _describe(
         dead_count=sum((view.progress or view.state).dead_count for view in views),
         topic_ids=list(dict.fromkeys(view.partition.topic_id for view in asked)),
         partitions=[_progress(view) for view in asked if view.is_started],
+        forgotten_cancels=_forgotten_cancels(views) if tells_cancels else None,
     )
+
+
+def _forgotten_cancels(views: "list[PartitionView]") -> list[ForgottenCancels]:
+    return [
+        ForgottenCancels(*view.partition, count, view.state.forgotten_cancels_end)
+        for view in views
+        if (count := view.state.forgotten_cancels_count)
+    ]
 
 
 def _progress(view: "PartitionView") -> JobProgress:

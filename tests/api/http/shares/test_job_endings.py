@@ -233,6 +233,34 @@ async def test_q2_a_script_needs_y_for_a_replay_of_a_forgotten_cancel(nodes, cap
     assert values(await queue.acquire(**WAIT)) == ["a", "c"]
 
 
+async def confirmations(queue, **body):
+    change = {"method": "POST", "path": f"{queue.path}/offsets:reset", "body": body}
+    preview = (await queue.api("POST", f"{C}/changes:preview", json={"changes": [change]}, node=2)).body
+    assert preview["invalid"] == []
+    return [each["counts"] for each in preview["consequences"] if each["needs_confirmation"]]
+
+
+async def test_q2_the_judge_finds_the_forgotten_cancels_of_a_replay_in_any_form(nodes, monkeypatch):
+    monkeypatch.setattr("api.http.previews.usage.COUNTING_S", 60)  # for a busy machine
+    monkeypatch.setattr(cancels, "REMEMBERED_MAX", 1)
+    queue, refs = await declared(nodes, *"abc")
+    await work(queue, "accept")
+    await cancel(queue, refs[1])
+    assert await confirmations(queue, to="earliest") == []
+
+    await cancel(queue, refs[2])
+    row = {"topic_name": queue.name, "partition_id": 0, "offset": 0, "skipped_count": 0, "replayed_count": 2}
+    for body in ({"to": "earliest"}, {"offset": 1}, {"shift": -2}, {"timestamp": 0}, {"offsets": [row]}):
+        assert await confirmations(queue, **body) == [{"cancelled_jobs": 1}], body
+    for body in ({"offset": 2}, {"offset": 0, "is_replay": False}, {"to": "latest"}):
+        assert await confirmations(queue, **body) == [], body
+    with monkeypatch.context() as older:
+        older.setattr(features, "KNOWN_OUTCOMES", 99)
+        assert await confirmations(queue, to="earliest") == [{"cancelled_jobs": None}]
+    await trim(queue, 2)
+    assert await confirmations(queue, to="earliest") == []
+
+
 async def test_q11_a_resent_job_is_unknown_from_before_its_copy_is_written(nodes, capfd, monkeypatch):
     queue, refs = await declared(nodes, "interrupted", "resent")
     await work(queue, "reject", "reject")
