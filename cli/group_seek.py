@@ -87,7 +87,7 @@ def seek(
       kraft group seek billing --to @-1h -t orders
       kraft group seek billing --to 47 -t orders:0,2 --dry-run
       kraft group seek billing --by -100
-      kraft group seek senders --to end -t mails --queue
+      kraft group seek senders --to end -t mails --queue -y
 
     Times are as for kraft consume: @-1h, @2025-01-31T08:00, @1735689600000. An offset that is out of range becomes the
     partition's start or end, but a number beyond the end that looks like a Unix time is refused.

@@ -8,6 +8,7 @@ from cli.terminal.plain_text import printable
 from kraft_log.api_types import AlteredConfig, GroupOffsetCommit, ShareGroupRestore
 from kraft_log.core.protocol.calls import Call, segment
 from kraft_log.core.requests.session import CALLS
+from metadata.group_configs import GROUP_CONFIGS
 
 OFFSETS_AT_ONCE: Final = 1_000
 NAMES_BYTES_MAX: Final = 250_000
@@ -51,6 +52,8 @@ def any_prefix_call(group_id: str, changes: Sequence[AlteredConfig]) -> Call[obj
 def config_command(group_id: str, settings: dict[str, str]) -> str:
     """Return the command line with which an operator gives a group these settings."""
     options = [word for key, value in sorted(settings.items()) for word in ("-c", f"{key}={value}")]
+    if any(effect.is_risk for key in settings.keys() & GROUP_CONFIGS.keys() for effect in GROUP_CONFIGS[key].effects):
+        options.append("-y")  # the restored jobs wait, so a script would be stopped (Q12)
     words = [*options, "--", group_id] if group_id.startswith("-") else [group_id, *options]
     return printable(shlex.join(["kraft", "group", "config", *words]))
 

@@ -154,7 +154,10 @@ async def _archived_crcs(store: Store, topic: TopicCopy, partition: int, offset:
 
 
 def seek_commands(checkpoint: Checkpoint, groups: Mapping[str, object]) -> Iterator[str]:
-    """Yield the commands that give these groups the checkpoint's offsets. A queue gets its first unfinished job."""
+    """Yield the commands that give these groups the checkpoint's offsets. A queue gets its first unfinished job.
+
+    A queue's command has -y, because it skips the jobs that were finished at the backup, and may run in a script (Q12).
+    """
     ends = partition_ends(checkpoint)
     for group_id in sorted(groups):
         partitions: defaultdict[tuple[str, int, bool], list[str]] = defaultdict(list)
@@ -163,7 +166,7 @@ def seek_commands(checkpoint: Checkpoint, groups: Mapping[str, object]) -> Itera
                 target = committed.topic, min(committed.offset, end), committed.queue is not None
                 partitions[target].append(str(committed.partition))
         for (topic, offset, is_queue), indexes in partitions.items():
-            options = f"-t {topic}:{','.join(indexes)} --to {offset}{' --queue' * is_queue}"
+            options = f"-t {topic}:{','.join(indexes)} --to {offset}{' --queue -y' * is_queue}"
             yield printable(f"kraft group seek {shlex.quote(group_id)} {options}")
 
 

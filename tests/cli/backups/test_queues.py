@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from archive.checkpoints import PartitionCopy
 from cli.backups import state_restore
+from cli.backups.group_requests import config_command
 from cli.client.http_client import HttpClient
 from kraft_log.core.queues.ref_texts import written_ref
 from tests.cli.backups.queues import Q, acknowledge, acquire
@@ -121,6 +122,11 @@ async def test_a_state_that_no_leader_could_have_is_refused(target):
     await target.http("GET", Q, status=404)
 
 
+def test_the_command_for_a_setting_that_endangers_the_restored_jobs_needs_no_terminal():
+    assert config_command("q", {"share.delivery.count.limit": "1"}).endswith("limit=1 -y")
+    assert config_command("q", {"share.rate.limit": "1/h"}).endswith("limit=1/h")
+
+
 async def finish_jobs_and_lose_topic(site, kraft, folder):
     """The queue has finished four jobs of `t`, and still has a worker on the topic `other` when `t` is deleted."""
     for name in ("t", "other"):
@@ -141,7 +147,7 @@ async def test_a_repeat_restores_the_queue_that_had_a_worker(source, kraft, fold
 
     first = await kraft(source, *command, "-y", code=1)
     assert first.out.startswith("Restored 1 topic from")
-    assert first.err.endswith("\n  kraft group seek q -t t:0 --to 4 --queue\n")
+    assert first.err.endswith("\n  kraft group seek q -t t:0 --to 4 --queue -y\n")
     assert (await kraft(source, *command, code=1)).out.startswith("Restored the offsets of 0 groups")
 
     await source.write(records(b"new job"))
