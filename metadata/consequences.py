@@ -280,7 +280,7 @@ DELIVERIES: Final = _risk(
     lambda change: _falls(change) and change.new[_LETTER_TOPIC] == "",
     "Since {subject} has no dead letters, it drops a job after {new} instead of {old} attempts.",
 )
-QUEUE_START: Final = _later_loss(
+QUEUE_START: Final = _risk(
     lambda change: change.new[change.name] != "earliest",
     "In a topic that is new to {subject}, the jobs from before its start are skipped.",
 )

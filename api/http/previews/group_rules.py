@@ -12,7 +12,7 @@ from uuid import UUID
 from api.http.previews import usage as usage_module
 from api.http.previews.lost_work import jobs_before, keeps_unread_jobs, lost_schedules, shortening_at
 from api.http.previews.record_rules import finished_job_losses
-from api.http.previews.usage import Usage, may_describe_group, may_describe_topic, partitions_of, read_usage
+from api.http.previews.usage import Usage, may_describe_group, may_describe_topic, read_usage
 from api.http.protocol.errors import ApiError
 from api.http.routing.consequences import (
     Consequence,
@@ -44,8 +44,7 @@ def _topics_of(node: Node, queue: ReadingQueue | None) -> list[Topic]:
 async def judge_group_deletions(node: Node, proposals: Sequence[GroupDeletion]) -> AsyncIterator[Consequence]:
     proposals = [proposal for proposal in proposals if may_describe_group(proposal.group_id)]
     usage = await read_usage(node, group_ids=(proposal.group_id for proposal in proposals))
-    if topics := {topic.topic_id: topic for queue in usage.queues.values() for topic in _topics_of(node, queue)}:
-        await asyncio.gather(usage.read_bounds(partitions_of(topics.values())), usage.read_schedules())
+    await usage.read_work_of_queues()
     pace = Pace()
     for proposal in proposals:
         name = proposal.group_id

@@ -8,7 +8,7 @@ from api.http.previews.effects import TopicChange, Values, default_values, effec
 from api.http.previews.expiry import Expiry, count_expiry, expiry_consequence
 from api.http.previews.lost_work import endangered_work, keeps_unread_jobs, lost_schedules, lost_work
 from api.http.previews.record_rules import finished_job_losses
-from api.http.previews.setting_rules import own_broker_effects
+from api.http.previews.setting_rules import endangered_unread_jobs, own_broker_effects
 from api.http.previews.usage import (
     NAMED_MAX,
     PARTITIONS_MAX,
@@ -34,6 +34,7 @@ from broker.steps import Pace
 from metadata.broker_settings import CLUSTER_WIDE, dynamic_topic_defaults
 from metadata.consequences import (
     IS_NAMED_FOR_LETTERS,
+    QUEUE_PRESETS,
     REPLICA_COUNTS,
     Effect,
     SettingChange,
@@ -99,6 +100,8 @@ async def judge_broker_settings(node: Node, proposals: Sequence[BrokerSettings])
         own = own_broker_effects(node, proposal)
         subject = "the nodes" if proposal.broker_id == CLUSTER_WIDE else f"node {proposal.broker_id}"
         found = [worded(effect, setting, subject) for effect, setting in own if not effect.is_risk]
+        if any(effect in QUEUE_PRESETS for effect, _ in own):
+            found += await endangered_unread_jobs(node)
         if of_cleaner := [(effect, setting) for effect, setting in own if effect.is_risk]:
             found += await _of_cleaner(node, of_cleaner)
         if proposal.broker_id == CLUSTER_WIDE:
@@ -175,7 +178,7 @@ async def _count(node: Node, changes: Sequence[TopicChange]) -> tuple[Usage, Ite
     topics = [change.topic for change in changes if _needs_counts(change)]
     queue_ids = [new[RETENTION_QUEUE] for _, old, new, _ in changes if begins_deleting_finished_jobs(old, new)]
     usage, expiries = await asyncio.gather(
-        read_usage(node, topics, queue_ids, with_schedules=any(map(_has_risk, changes))),
+        read_usage(node, topics, queue_ids, with_schedules=any(map(_endangers_work, changes))),
         count_expiry(node, [change for change in changes if keeps_less(change.old, change.new)]),
     )
     return usage, iter(expiries)
@@ -249,6 +252,8 @@ def _work_text(usage: Usage, topics: Sequence[Topic]) -> str:
 
 def _named_queue_losses(usage: Usage, topic: Topic, group_id: str) -> Iterator[Consequence]:
     queue = usage.queues.get(group_id)
+    if not usage.is_complete or any(other.group_id != group_id for other in usage.job_queues(topic)):
+        yield from lost_schedules(usage, [topic], "can be deleted after delivery, although another queue needs them")
     if not (may_describe_group(group_id) and may_describe_topic(topic.name)):
         hidden = "the topic" if may_describe_group(group_id) else "the queue"
         yield loss_later(f"You may not describe {hidden}, so its finished jobs are not counted.", records=None)

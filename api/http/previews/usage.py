@@ -75,6 +75,9 @@ class Usage:
     def consumer_groups(self, topic: Topic) -> list[ReadingGroup]:
         return self._consumer_groups.get(topic.name, [])
 
+    def topics_of(self, queue: ReadingQueue | None) -> list[Topic]:
+        return [] if queue is None else list(filter(None, map(self._node.image.topics.get, queue.topic_ids)))
+
     def schedules_count(self, topics: Sequence[Topic]) -> int | None:
         """Return how many schedules of these topics are pending, or None if that is unknown."""
         if self._schedule_counts is None:
@@ -88,6 +91,11 @@ class Usage:
         with suppress(RefusedError):
             return self._node.groups.coordinator_of(group_id).broker_id in self._answered_ids
         return False
+
+    async def read_work_of_queues(self) -> None:
+        """Read the bounds and the schedules of the topics of the queues that were reported."""
+        if topics := {topic.topic_id: topic for queue in self.queues.values() for topic in self.topics_of(queue)}:
+            await asyncio.gather(self.read_bounds(partitions_of(topics.values())), self.read_schedules())
 
     async def read_schedules(self) -> None:
         with suppress(RefusedError, OutcomeUnknownError, TimeoutError):

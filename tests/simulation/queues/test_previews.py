@@ -116,6 +116,50 @@ async def test_pending_schedules_make_a_risk_need_a_confirmation(site):
     assert [each["counts"] for each in found if each["needs_confirmation"]] == [{"schedules": 1}]
 
 
+async def confirmed_counts(site, change):
+    return [each["counts"] for each in await consequences(site, change) if each["needs_confirmation"]]
+
+
+@scenario()
+async def test_jobs_that_wait_for_their_queue_make_its_start_and_its_letters_need_a_confirmation(site):
+    await site.run("topic create early -p 1 -c retention.jobs=true")
+    changes = [
+        setting("/groups/future/configs/share.auto.offset.reset", "latest"),
+        setting("/groups/future/configs/errors.deadletterqueue.topic.name", ""),
+        setting("/broker-configs/group.share.presets.enable", "false"),
+    ]
+    assert [await confirmed_counts(site, change) for change in changes] == [[], [], []]
+    await site.must("POST", "/topics/early/partitions/0/records", RECORD)
+    for change in changes:
+        assert {"unfinished_jobs": None} in await confirmed_counts(site, change), change
+
+    await site.must("POST", "/share-groups/future/offsets:reset", {"topics": ["early"], "to": "earliest"})
+    assert await confirmed_counts(site, changes[0]) == [], "the queue has started"
+
+
+@scenario()
+async def test_the_end_of_dead_letters_needs_a_confirmation_for_schedules_and_for_unstarted_partitions(site):
+    await site.run("topic create a b -p 1")
+    changes = [setting(f"/groups/{name}/configs/errors.deadletterqueue.topic.name", "") for name in "ab"]
+    for name in "ab":
+        await site.must("PUT", f"/share-groups/{name}", {"topics": [name]})
+    assert [await confirmed_counts(site, change) for change in changes] == [[], []]
+    await site.must("POST", "/topics/a/schedules", {"id": "later", "delay_s": 3600, "value": None})
+    await site.must("PATCH", "/topics/b", {"partitions_count": 2})
+    await site.must("POST", "/topics/b/partitions/1/records", RECORD)
+    assert [await confirmed_counts(site, change) for change in changes] == [[{}], [{}]]
+
+
+@scenario()
+async def test_retention_queue_needs_a_confirmation_for_the_schedules_that_another_queue_needs(site):
+    await make_queue(site)
+    await site.must("POST", "/topics/a/schedules", {"id": "later", "delay_s": 3600, "value": None})
+    change = setting("/topics/a/configs/retention.queue", "mails")
+    assert await confirmed_counts(site, change) == []
+    await site.must("PUT", "/share-groups/audit", {"topics": ["a"]})
+    assert await confirmed_counts(site, change) == [{"schedules": 1}]
+
+
 @scenario(nodes_count=3)
 async def test_consequences_that_lose_no_work_stop_no_script(site):
     await site.run("topic create orders -p 1 -r 3 -c min.insync.replicas=1")
