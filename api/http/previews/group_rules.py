@@ -7,12 +7,20 @@ import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Container, Iterator, Sequence
 from contextlib import suppress
+from typing import NamedTuple
 from uuid import UUID
 
 from api.http.previews import usage as usage_module
 from api.http.previews.lost_work import jobs_before, keeps_unread_jobs, lost_schedules, shortening_at
 from api.http.previews.record_rules import finished_job_losses
-from api.http.previews.usage import Usage, may_describe_group, may_describe_topic, read_usage
+from api.http.previews.usage import (
+    TOO_MANY,
+    Usage,
+    may_describe_group,
+    may_describe_topic,
+    partitions_count,
+    read_usage,
+)
 from api.http.protocol.errors import ApiError
 from api.http.routing.consequences import (
     Consequence,
@@ -28,7 +36,7 @@ from api.http.routing.consequences import (
 )
 from broker.groups.lag.standstill import total_lag
 from broker.node import Node
-from broker.shares.usage.readers import ReadingGroup, ReadingQueue
+from broker.shares.usage.readers import PARTITIONS_MAX, ReadingGroup, ReadingQueue
 from broker.steps import Pace
 from metadata.image import Topic
 from metadata.integers import MAX_INT64
@@ -37,24 +45,32 @@ from metadata.topic_configs import RETENTION_QUEUE
 from wire.errors import RefusedError
 
 
-def _topics_of(node: Node, queue: ReadingQueue | None) -> list[Topic]:
-    return [] if queue is None else list(filter(None, map(node.image.topics.get, queue.topic_ids)))
+class _Skips(NamedTuple):
+    """The topics in which a queue moves forward, and its new offsets there. An unknown one is the end."""
+
+    topics: list[Topic]
+    offsets: dict[str, dict[int, int]]
+
+
+def _why_unknown(usage: Usage) -> str:
+    return TOO_MANY if usage.is_too_large else "its coordinator does not respond"
 
 
 async def judge_group_deletions(node: Node, proposals: Sequence[GroupDeletion]) -> AsyncIterator[Consequence]:
     proposals = [proposal for proposal in proposals if may_describe_group(proposal.group_id)]
     usage = await read_usage(node, group_ids=(proposal.group_id for proposal in proposals))
+    usage.check_size(proposals)
     await usage.read_work_of_queues()
     pace = Pace()
     for proposal in proposals:
         name = proposal.group_id
         found: list[Consequence] = []
         if name in usage.queues and proposal.only is None:
-            found += _of_queue(usage, usage.queues[name], _topics_of(node, usage.queues[name]))
+            found += _of_queue(usage, usage.queues[name], usage.topics_of(usage.queues[name]))
         elif name in usage.groups:
             found.append(_of_consumer_group(usage.groups[name], proposal.only))
         elif not usage.knows(name):
-            sentence = f"Could not count the offsets or jobs of group {name}, because its coordinator does not respond."
+            sentence = f"Could not count the offsets or jobs of group {name}, because {_why_unknown(usage)}."
             found.append(confirmed(loss_now(sentence, unfinished_jobs=None)))
         for consequence in caused_by([proposal], found):
             yield consequence
@@ -115,26 +131,31 @@ def _of_queue(usage: Usage, queue: ReadingQueue, topics: Sequence[Topic]) -> Ite
 
 async def judge_skips(node: Node, proposals: Sequence[Skipping]) -> AsyncIterator[Consequence]:
     """Yield the jobs that the queues skip, and what the topics delete that name such a queue in `retention.queue`."""
-    groups = await read_usage(node, group_ids=(proposal.group_id for proposal in proposals))
+    groups = await _read_seeking_groups(node, proposals)
+    deadline_s = asyncio.get_running_loop().time() + usage_module.COUNTING_S
     pace = Pace()
+    resolved = []
+    passed = set[tuple[UUID, int]]()
     for proposal in proposals:
+        resolved.append(skips := await _resolve(node, groups, proposal, deadline_s))
+        passed.update((topic.topic_id, index) for topic in skips.topics for index in skips.offsets[topic.name])
+        await pace.pause_if_due()
+    topics = [topic for skips in resolved for topic in skips.topics]
+    usage = await read_usage(node, topics, counted=list(passed))
+    usage.check_size(proposals)
+    for proposal, skips in zip(proposals, resolved, strict=True):
         name = proposal.group_id
-        found = []
-        if name in groups.queues or (proposal.creates_queue and groups.knows(name)):
-            found = await _of_skip(node, proposal, groups.queues.get(name))
-        elif not groups.knows(name):
-            sentence = f"Could not count the jobs that group {name} skips, because its coordinator does not respond."
+        if groups.knows(name):
+            found = _of_skip(usage, name, *skips)
+        else:
+            sentence = f"Could not count the jobs that group {name} skips, because {_why_unknown(groups)}."
             found = [confirmed(loss_later(sentence, unfinished_jobs=None))]
         for consequence in caused_by([proposal], found):
             yield consequence
         await pace.pause_if_due()
 
 
-async def _of_skip(node: Node, proposal: Skipping, queue: ReadingQueue | None) -> list[Consequence]:
-    name = proposal.group_id
-    topics, skips = await _resolve(node, proposal, queue)
-    passed = [(topic.topic_id, index) for topic in topics for index in skips[topic.name]]
-    usage = await read_usage(node, topics, counted=passed)
+def _of_skip(usage: Usage, name: str, topics: list[Topic], skips: dict[str, dict[int, int]]) -> list[Consequence]:
     shortenings = [shortening_at(usage, topic, skips[topic.name]) for topic in topics]
     has_unread_jobs = any(each.starts and keeps_unread_jobs(usage, each.topic) for each in shortenings)
     is_unknown = has_unread_jobs or (topics and not usage.knows(name))
@@ -153,23 +174,22 @@ async def _of_skip(node: Node, proposal: Skipping, queue: ReadingQueue | None) -
     return found
 
 
-async def _resolve(
-    node: Node, proposal: Skipping, queue: ReadingQueue | None
-) -> tuple[list[Topic], dict[str, dict[int, int]]]:
-    """Return the topics in which the queue moves forward, and its new offsets there. An unknown one is the end."""
+async def _resolve(node: Node, groups: Usage, proposal: Skipping, deadline_s: float) -> _Skips:
+    queue = groups.queues.get(proposal.group_id)
+    if queue is None and not (proposal.creates_queue and groups.knows(proposal.group_id)):
+        return _Skips([], {})
     present = _starts_of(queue)
     topics = {}
     skips = defaultdict[str, dict[int, int]](dict)
-    deadline_s = asyncio.get_running_loop().time() + usage_module.COUNTING_S
     pace = Pace()
-    for topic, index in _moving(node, proposal, queue):
+    for topic, index in _moving(node, groups, proposal):
         old_offset = present.get((topic.topic_id, index), 0)
         new_offset = await _new_offset(proposal, topic, index, old_offset, deadline_s)
         if new_offset is None or new_offset > old_offset:
             topics[topic.name] = topic
             skips[topic.name][index] = MAX_INT64 if new_offset is None else new_offset
         await pace.pause_if_due()
-    return list(topics.values()), skips
+    return _Skips(list(topics.values()), skips)
 
 
 async def judge_replays(node: Node, proposals: Sequence[Replaying]) -> AsyncIterator[Consequence]:
@@ -202,7 +222,7 @@ async def _count_cancelled(node: Node, usage: Usage, proposal: Replaying, deadli
     suspects = present if queue.forgotten_cancels is None else forgotten
     jobs_count = 0
     pace = Pace()
-    for topic, index in _moving(node, proposal, queue):
+    for topic, index in _moving(node, usage, proposal):
         await pace.pause_if_due()
         if (key := (topic.topic_id, index)) not in suspects:
             continue
@@ -218,17 +238,24 @@ async def _count_cancelled(node: Node, usage: Usage, proposal: Replaying, deadli
 
 
 async def _read_seeking_groups(node: Node, proposals: Sequence[Seeking]) -> Usage:
-    return await read_usage(node, group_ids=(proposal.group_id for proposal in proposals))
+    """Return the groups that move. Raises ApiError (413) if several seeks concern too many partitions."""
+    usage = await read_usage(node, group_ids=(proposal.group_id for proposal in proposals))
+    sizes = {name: partitions_count(usage.topics_of(queue)) for name, queue in usage.queues.items()}
+    if sum(sizes.get(proposal.group_id, 0) for proposal in proposals) > PARTITIONS_MAX:
+        usage.give_up()
+    usage.check_size(proposals)
+    return usage
 
 
 def _starts_of(queue: ReadingQueue | None) -> dict[tuple[UUID, int], int]:
     return {(each.topic_id, each.partition): each.start_offset for each in (queue.partitions if queue else ())}
 
 
-def _moving(node: Node, proposal: Seeking, queue: ReadingQueue | None) -> Iterator[tuple[Topic, int]]:
+def _moving(node: Node, usage: Usage, proposal: Seeking) -> Iterator[tuple[Topic, int]]:
     """Yield the existing partitions that a seek concerns."""
     if proposal.partitions is None:
-        yield from ((topic, index) for topic in _topics_of(node, queue) for index in range(len(topic.partitions)))
+        topics = usage.topics_of(usage.queues.get(proposal.group_id))
+        yield from ((topic, index) for topic in topics for index in range(len(topic.partitions)))
         return
     for name, index in proposal.partitions:
         if (topic := node.image.topic(name)) is not None and index < len(topic.partitions):

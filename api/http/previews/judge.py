@@ -9,11 +9,11 @@ from msgspec import structs
 
 from api.http.previews import cluster_rules, group_rules, record_rules, topic_rules
 from api.http.previews.setting_rules import judge_group_settings
-from api.http.previews.usage import PARTITIONS_MAX, partitions_count
-from api.http.protocol.errors import TOO_LARGE, ApiError
+from api.http.previews.usage import partitions_count, too_large, too_many_partitions
 from api.http.routing import consequences as declared
 from api.http.routing.consequences import Consequence, Proposal
 from broker.node import Node
+from broker.shares.usage.readers import PARTITIONS_MAX
 from broker.steps import Pace, gather
 
 LISTED_BYTES_MAX: Final = 12 << 20
@@ -58,7 +58,7 @@ class Judge:
     def propose(self, proposal: Proposal) -> None:
         self._partitions_count += self._partitions_of(proposal)
         if self._partitions_count > PARTITIONS_MAX and self._may_be_split:
-            raise _too_large(f"these changes concern more than {PARTITIONS_MAX:,} partitions")
+            raise too_many_partitions()
         self._proposals[type(proposal)].append(proposal)
 
     def add(self, consequence: Consequence) -> None:
@@ -66,7 +66,7 @@ class Judge:
         sentence = consequence.sentence
         if self._listed_bytes > LISTED_BYTES_MAX:
             if self._may_be_split:
-                raise _too_large("these changes have more consequences than a preview can list")
+                raise too_large("these changes have more consequences than a preview can list")
             consequence = structs.replace(consequence, sentence=_UNLISTED, counts={})
             sentence = _UNLISTED
         if sentence not in self._listed:
@@ -94,7 +94,7 @@ class Judge:
         return sorted(self._listed.values(), key=lambda consequence: consequence.change_indexes[0])
 
     def _partitions_of(self, proposal: Proposal) -> int:
-        """Return how many partitions a proposal counts for against the limit."""
+        """Return how many partitions a proposal counts for. The rules add those that only a coordinator knows."""
         match proposal:
             case declared.TopicSettings(topic) | declared.Emptying(topic) | declared.AddedPartitions(topic):
                 return len(topic.partitions)
@@ -108,10 +108,6 @@ class Judge:
             case declared.BrokerSettings():
                 return partitions_count(self._node.image.topics.values())
         return 1
-
-
-def _too_large(reason: str) -> ApiError:
-    return ApiError(413, TOO_LARGE, f"{reason}: preview fewer changes at once")
 
 
 async def judge(node: Node, proposals: Iterable[Proposal]) -> list[Consequence]:

@@ -7,10 +7,11 @@ confirmation, because the caller may not know that the records are work.
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
+from uuid import UUID
 
 from api.http.previews.usage import NAMED_MAX, TOO_MANY, Usage, may_describe_group, may_describe_topic
 from api.http.routing.consequences import Consequence, confirmed, loss_now
-from broker.shares.usage.readers import JobProgress
+from broker.shares.usage.readers import JobProgress, ReadingQueue
 from metadata.consequences import ConsequenceKind
 from metadata.image import Topic
 from metadata.integers import MAX_INT64
@@ -118,7 +119,10 @@ def lost_schedules(usage: Usage, topics: Sequence[Topic], fate: str) -> list[Con
 
 def jobs_before(usage: Usage, shortenings: Sequence[Shortening], group_id: str) -> int | None:
     """Return at most how many unfinished jobs one queue has before these starts, or None if it may have any number."""
-    loss = _losses(usage, shortenings).get(group_id, _QueueLoss())
+    if (queue := usage.queues.get(group_id)) is None:
+        return 0
+    loss = _loss_of_reader(queue, {each.topic.topic_id: each for each in shortenings})
+    loss.is_hidden |= not may_describe_group(group_id)
     is_known = loss.is_known and not (loss.is_hidden and loss.jobs_count)
     return loss.jobs_count if is_known else None
 
@@ -155,27 +159,8 @@ def _losses(usage: Usage, shortenings: Sequence[Shortening]) -> dict[str, _Queue
     """Return the loss of each queue that has one."""
     by_id = {each.topic.topic_id: each for each in shortenings}
     readers = {queue.group_id: queue for each in shortenings for queue in usage.job_queues(each.topic)}
-    losses = {}
-    started = {}
-    for group_id, queue in readers.items():
-        started[group_id] = {(progress.topic_id, progress.partition) for progress in queue.partitions}
-        loss = losses[group_id] = _QueueLoss()
-        for progress in queue.partitions:
-            shortening = by_id.get(progress.topic_id)
-            if shortening is None or (new_start := shortening.starts.get(progress.partition)) is None:
-                continue
-            loss.add(progress, new_start)
-            loses_only_copy = progress.uncopied_offset is not None and progress.uncopied_offset < new_start.offset
-            if shortening.deletes_topic or loses_only_copy:
-                loss.letters_count += progress.dead_count
-            loss.is_hidden |= not may_describe_topic(shortening.topic.name)
+    losses = {group_id: _loss_of_reader(queue, by_id) for group_id, queue in readers.items()}
     for shortening in shortenings:
-        # A queue has no progress in a new partition until the leader has chosen its start, but jobs may wait there.
-        losing = [(shortening.topic.topic_id, index) for index, start in shortening.starts.items() if start.offset]
-        for queue in usage.job_queues(shortening.topic):
-            if not started[queue.group_id].issuperset(losing):
-                losses[queue.group_id].is_known = False
-                losses[queue.group_id].is_hidden |= not may_describe_topic(shortening.topic.name)
         for queue in usage.letter_queues(shortening.topic):
             loss = losses.setdefault(queue.group_id, _QueueLoss())
             loss.letters_count = queue.dead_count
@@ -183,3 +168,25 @@ def _losses(usage: Usage, shortenings: Sequence[Shortening]) -> dict[str, _Queue
     for group_id, loss in losses.items():
         loss.is_hidden |= not may_describe_group(group_id)
     return {name: loss for name, loss in losses.items() if loss.jobs_count or loss.letters_count or not loss.is_known}
+
+
+def _loss_of_reader(queue: ReadingQueue, by_id: Mapping[UUID, Shortening]) -> _QueueLoss:
+    """Return what a queue loses in the topics from which it takes jobs."""
+    loss = _QueueLoss()
+    for progress in queue.partitions:
+        shortening = by_id.get(progress.topic_id)
+        if shortening is None or (new_start := shortening.starts.get(progress.partition)) is None:
+            continue
+        loss.add(progress, new_start)
+        loses_only_copy = progress.uncopied_offset is not None and progress.uncopied_offset < new_start.offset
+        if shortening.deletes_topic or loses_only_copy:
+            loss.letters_count += progress.dead_count
+        loss.is_hidden |= not may_describe_topic(shortening.topic.name)
+    started = {(progress.topic_id, progress.partition) for progress in queue.partitions}
+    for shortening in filter(None, map(by_id.get, queue.topic_ids)):
+        # A queue has no progress in a new partition until the leader has chosen its start, but jobs may wait there.
+        losing = [(shortening.topic.topic_id, index) for index, start in shortening.starts.items() if start.offset]
+        if not started.issuperset(losing):
+            loss.is_known = False
+            loss.is_hidden |= not may_describe_topic(shortening.topic.name)
+    return loss

@@ -31,6 +31,7 @@ async def judge_group_settings(node: Node, proposals: Sequence[GroupSettings]) -
     pace = Pace()
     proposals = await pace.collect(filter(may_matter, proposals))
     usage = await read_usage(node, group_ids=(proposal.group_id for proposal in proposals))
+    usage.check_size(proposals)
     await usage.read_work_of_queues()
     unread: list[Consequence] | None = None
     for proposal in proposals:

@@ -11,7 +11,6 @@ from api.http.previews.record_rules import finished_job_losses
 from api.http.previews.setting_rules import endangered_unread_jobs, own_broker_effects
 from api.http.previews.usage import (
     NAMED_MAX,
-    PARTITIONS_MAX,
     TOO_MANY,
     Usage,
     may_describe_group,
@@ -30,6 +29,7 @@ from api.http.routing.consequences import (
     loss_now,
 )
 from broker.node import Node
+from broker.shares.usage.readers import PARTITIONS_MAX
 from broker.steps import Pace
 from metadata.broker_settings import CLUSTER_WIDE, dynamic_topic_defaults
 from metadata.consequences import (
@@ -83,6 +83,7 @@ async def judge_topic_settings(node: Node, proposals: Sequence[TopicSettings]) -
     pace = Pace()
     changes = await pace.collect(comparison.of_topic(proposal.topic, proposal.after) for proposal in proposals)
     usage, expiries = await _count(node, changes)
+    usage.check_size(proposals)
     for proposal, change in zip(proposals, changes, strict=True):
         topic, old, new, effects = change
         subject = f"topic {topic.name}"
@@ -288,6 +289,7 @@ async def judge_topic_creations(node: Node, proposals: Sequence[TopicCreation]) 
     comparison = _Comparison(node, node.topic_defaults)
     named_ids = filter(None, (proposal.configs.get(RETENTION_QUEUE) for proposal in proposals))
     usage = await read_usage(node, group_ids=filter(may_describe_group, named_ids))
+    usage.check_size(proposals)
     pace = Pace()
     for proposal in proposals:
         name = proposal.name

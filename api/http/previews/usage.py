@@ -13,22 +13,22 @@ from typing import Final
 from uuid import UUID
 
 from api.http.access.rights import client_rights
+from api.http.protocol.errors import TOO_LARGE, ApiError
+from api.http.routing.consequences import Proposal
 from broker.errors import OutcomeUnknownError
 from broker.groups.host import OFFSETS_TOPIC
 from broker.node import Node
 from broker.record_counts import CountedLog, RecordCounts
 from broker.retry_budget import RetryBudget
-from broker.shares.usage.readers import ListReaders, Readers, ReadingGroup, ReadingQueue
+from broker.shares.usage.readers import PARTITIONS_MAX, ListReaders, Readers, ReadingGroup, ReadingQueue
 from broker.steps import Pace, collect, gather
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
-from wire.errors import RefusedError
+from wire.errors import ErrorCode, RefusedError
 
 COUNTING_S: Final = 3.0
 """How long the judge waits for other nodes. What they have not told by then is reported as unknown."""
 NAMED_MAX: Final = 10
-PARTITIONS_MAX: Final = 10_000
-"""How many partitions the judge counts for one preview, because each takes memory. Beyond that, nothing is known."""
 TOO_MANY: Final = f"the change concerns more than {PARTITIONS_MAX:,} partitions"
 
 
@@ -44,6 +44,14 @@ def names_text(names: Sequence[str]) -> str:
     return ", ".join(names[:NAMED_MAX]) + " and more" * (len(names) > NAMED_MAX)
 
 
+def too_large(reason: str) -> ApiError:
+    return ApiError(413, TOO_LARGE, f"{reason}: preview fewer changes at once")
+
+
+def too_many_partitions() -> ApiError:
+    return too_large(f"these changes concern more than {PARTITIONS_MAX:,} partitions")
+
+
 class Usage:
     """The queues, consumer groups, schedules and records that the other nodes have reported."""
 
@@ -53,7 +61,7 @@ class Usage:
         self.gap_reason = "some did not respond in time"
         """Why some queues are unknown, unless `is_complete`."""
         self.is_too_large = False
-        """Whether nobody was asked, because of `PARTITIONS_MAX`."""
+        """Whether no group is known, because of `PARTITIONS_MAX`."""
         self.bounds: dict[tuple[UUID, int], RecordCounts] = {}
         """The first and the end offset by topic and partition. A partition is missing if it could not be counted."""
         self._schedule_counts: dict[UUID, int] | None = None
@@ -92,6 +100,20 @@ class Usage:
             return self._node.groups.coordinator_of(group_id).broker_id in self._answered_ids
         return False
 
+    def give_up(self) -> None:
+        """Forget all groups, because they have too many partitions."""
+        self.is_too_large = True
+        self.is_complete = False
+        self.gap_reason = TOO_MANY
+        self.queues = {}
+        self.groups = {}
+        self._answered_ids = set()
+
+    def check_size(self, proposals: Sequence[Proposal]) -> None:
+        """Raise ApiError (413) if these proposals concern too many partitions, and the client can split them."""
+        if self.is_too_large and len({proposal.change_index for proposal in proposals}) > 1:
+            raise too_many_partitions()
+
     async def read_work_of_queues(self) -> None:
         """Read the bounds and the schedules of the topics of the queues that were reported."""
         if topics := {topic.topic_id: topic for queue in self.queues.values() for topic in self.topics_of(queue)}:
@@ -119,6 +141,9 @@ class Usage:
             async with asyncio.timeout(COUNTING_S):
                 while not await self._ask_all(call, responses) and not budget.is_spent:
                     await budget.pause()
+        if self.is_too_large:
+            self.give_up()
+            return
         pace = Pace()
         self._answered_ids = set(responses)
         for response in responses.values():
@@ -135,7 +160,7 @@ class Usage:
             await pace.pause_if_due()
 
     async def _ask_all(self, call: ListReaders, responses: dict[int, Readers]) -> bool:
-        """Ask each coordinator once. Return whether all have responded."""
+        """Ask each coordinator once. Return whether all have responded, or the groups are too large."""
         node = self._node
         image = node.image
         if (topic := image.topic(OFFSETS_TOPIC)) is None:
@@ -143,15 +168,26 @@ class Usage:
             return self.is_complete
 
         async def ask(broker_id: int) -> None:
-            with suppress(RefusedError, OutcomeUnknownError):
+            try:
                 responses[broker_id] = await node.calls.call(broker_id, call)
+            except (RefusedError, OutcomeUnknownError) as failure:
+                self.is_too_large |= failure.code is ErrorCode.MESSAGE_TOO_LARGE
+            self.is_too_large |= sum(_named_size(call, response) for response in responses.values()) > PARTITIONS_MAX
+            if self.is_too_large:
+                responses.clear()
 
         indexes = range(len(topic.partitions))
         leader_ids = {leader.broker_id for index in indexes if (leader := image.leader_of(topic, index)) is not None}
         await gather(map(ask, sorted(leader_ids)))
         answered = {index for response in responses.values() for index in response.coordinated}
         self.is_complete = answered.issuperset(indexes)
-        return self.is_complete
+        return self.is_complete or self.is_too_large
+
+
+def _named_size(call: ListReaders, response: Readers) -> int:
+    """Return how many partitions a response has of the groups that were asked for."""
+    of_queues = sum(len(queue.partitions) for queue in response.queues if queue.group_id in call.group_ids)
+    return of_queues + sum(len(group.lags) for group in response.groups)
 
 
 async def read_usage(
@@ -166,8 +202,7 @@ async def read_usage(
     usage = Usage(node)
     distinct = {topic.topic_id: topic for topic in topics}
     if partitions_count(distinct.values()) > PARTITIONS_MAX:
-        usage.is_too_large = True
-        usage.gap_reason = TOO_MANY
+        usage.give_up()
         return usage
     reads = [
         usage.read_groups(ListReaders(frozenset(distinct), frozenset(group_ids))),

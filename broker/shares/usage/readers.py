@@ -16,6 +16,7 @@ from broker.groups.share.settings import Presets
 from broker.shares.context import ShareContext
 from broker.steps import Pace
 from metadata import features
+from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
 
 LEADERS_S: Final = 2.0
 """How long a coordinator waits for the leaders. After that it responds with the stored states alone."""
+PARTITIONS_MAX: Final = 10_000
+"""How many partitions the judge counts for one preview, because each takes memory. Beyond that, nothing is known."""
 
 
 class JobProgress(NamedTuple):
@@ -93,7 +96,10 @@ class ListReaders(BrokerCall[Readers], frozen=True):
 async def list_readers(
     context: ShareContext, coordinator: "Callable[[], ShareCoordinatorDriver]", call: ListReaders
 ) -> Readers:
-    """Serve `ListReaders`. Raises RefusedError while a shard is loading."""
+    """Serve `ListReaders`. Raises RefusedError while a shard is loading.
+
+    The code is MESSAGE_TOO_LARGE if the groups that were asked for have more than `PARTITIONS_MAX` partitions.
+    """
     topics = context.node.image.topics
     names = {topics[topic_id].name for topic_id in call.topic_ids if topic_id in topics}
     shards = context.groups.shards()
@@ -112,6 +118,10 @@ async def list_readers(
             elif offsets := _offsets(group, names):
                 groups.append(ReadingGroup(group.group_id, offsets))
             await pace.pause_if_due()
+    sizes = [len(group.offsets) for group in named]
+    sizes += [sum(map(len, queue.states.values())) for _, queue in queues if queue.group_id in call.group_ids]
+    if sum(sizes) > PARTITIONS_MAX:
+        raise RefusedError(ErrorCode.MESSAGE_TOO_LARGE, f"these groups have more than {PARTITIONS_MAX:,} partitions")
     lags = await context.groups.measure_lags(named)
     groups += await pace.collect(
         ReadingGroup(group.group_id, _offsets(group, group.offsets.by_topic), lags[group.group_id])

@@ -2,6 +2,7 @@
 
 import pytest
 
+from api.http.previews.usage import Usage
 from tests.simulation.queues.sites import scenario
 
 pytestmark = pytest.mark.ci
@@ -25,8 +26,9 @@ async def consequences(site, *changes):
 
 
 def limit_partitions(monkeypatch, count):
-    for module in ("usage", "judge", "topic_rules"):
+    for module in ("usage", "judge", "topic_rules", "group_rules"):
         monkeypatch.setattr(f"api.http.previews.{module}.PARTITIONS_MAX", count)
+    monkeypatch.setattr("broker.shares.usage.readers.PARTITIONS_MAX", count)
 
 
 async def make_queue(site):
@@ -61,6 +63,46 @@ def test_a_single_change_of_too_many_partitions_gets_unknown_counts_and_a_comman
         assert (losses["is_complete"], "concerns more than" in losses["warning"]) == (False, True)
         refused = await site.cluster.kraft("topic", "delete", "a", "b", "c", says_yes=False)
         assert (refused.exit_code, "mails will lose 3 unfinished jobs" in refused.stderr) == (1, True), refused
+
+    scenario()(play)()
+
+
+def seek_to_end(group):
+    return {"method": "POST", "path": f"{C}/share-groups/{group}/offsets:reset", "body": {"to": "latest"}}
+
+
+def test_the_partitions_of_groups_count_for_the_limit(monkeypatch):
+    async def play(site):
+        await make_queue(site)
+        for name in ("x", "y"):
+            await site.run(f"group seek {name} --to start -t a,b,c")
+        deletions = [{"method": "DELETE", "path": f"{C}/consumer-groups/{name}"} for name in ("x", "y", "mails")]
+        limit_partitions(monkeypatch, 11)
+        for first, second in (deletions[:2], deletions[1:], [seek_to_end("mails")] * 2):
+            assert (await preview(site, first, second))[0] == 413, first
+            assert "Could not count" not in str(await consequences(site, second))
+        refused = await site.cluster.kraft("group", "delete", "x", "y", "mails", says_yes=False)
+        assert (refused.exit_code, "mails has 3 unfinished jobs" in refused.stderr) == (1, True), refused
+
+        limit_partitions(monkeypatch, 5)
+        for change in (deletions[2], seek_to_end("mails")):
+            last = (await consequences(site, change))[-1]
+            assert (last["needs_confirmation"], "concerns more than" in last["sentence"]) == (True, True), last
+
+    scenario()(play)()
+
+
+def test_the_nodes_are_asked_as_often_for_many_seeks_as_for_one(monkeypatch):
+    async def play(site):
+        await make_queue(site)
+        calls = []
+        read_groups = Usage.read_groups
+        monkeypatch.setattr(Usage, "read_groups", lambda usage, call: calls.append(call) or read_groups(usage, call))
+        of_one = await consequences(site, seek_to_end("mails"))
+        calls_count = len(calls)
+        of_many = await consequences(site, *[seek_to_end("mails")] * 20)
+        assert len(calls) == 2 * calls_count
+        assert [each["sentence"] for each in of_many] == [each["sentence"] for each in of_one]
 
     scenario()(play)()
 
