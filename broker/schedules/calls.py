@@ -73,7 +73,7 @@ class CancelSchedule(BrokerCall[bool], frozen=True):
 
 class FollowedJob(NamedTuple):
     state: Literal["pending", "cancelled", "absent"]
-    """`cancelled` is remembered for ten minutes."""
+    """`cancelled` is remembered for at least ten minutes."""
     due_ms: int
     """The job's time, which an operator may have changed."""
 

@@ -1,6 +1,7 @@
 """A deduplication id stores one schedule, whoever sends it and wherever (D6)."""
 
 import asyncio
+import datetime as dt
 from functools import partial
 from unittest.mock import patch
 from uuid import UUID
@@ -260,3 +261,21 @@ async def test_command_says_that_a_schedule_is_a_duplicate(site, kraft):
     assert (await kraft(site, *words)).out.startswith("Scheduled ")
     assert (await kraft(site, *words)).out.startswith("Stored nothing: this is a duplicate of ")
     assert "does not go with --id" in (await kraft(site, *words, "--id", "b", code=2)).err
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("has_space", [True, False])
+async def test_d6_a_cancelled_reference_names_no_successor_until_its_time_if_there_is_space(
+    site, monkeypatch, has_space
+):
+    if not has_space:
+        monkeypatch.setattr("broker.schedules.shard.SCHEDULES_MAX", 4)
+    await site.http("PUT", "/share-groups/q", json={"topics": ["t"]})
+    job = {"deduplication_id": "order-17", "at": (dt.datetime.now(dt.UTC) + dt.timedelta(days=1)).isoformat()}
+    first = {"ref": (await site.schedule("same", **job))["ref"]}
+    assert (await site.http("POST", "/share-groups/q/jobs:cancel-ref", json=first))["result"] == "cancelled"
+    site.move_time(660)
+    await until(lambda: sum(len(each.timetables.get(RECEIPTS, ())) for each in site.cores()) <= int(has_space))
+
+    assert ((await site.schedule("same", **job))["ref"] != first["ref"]) == has_space
+    assert (await site.http("GET", "/share-groups/q/jobs:state", params=first))["is_cancelled"] == has_space

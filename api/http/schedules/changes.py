@@ -134,7 +134,7 @@ class ScheduleReceipt(Answer):
     ref: str | UnsetType = UNSET
     """The reference for `jobs:state` and `jobs:cancel-ref`, if the request has a `deduplication_id`.
 
-    Over ten minutes after a cancel, a job with the same id, time and value gets the cancelled job's reference again.
+    A job with the same id, time and value as a cancelled job gets another reference, while that cancel is remembered.
     """
     next_times: list[str] | UnsetType = UNSET
     """The next three times of a repeating schedule, beginning with `due`."""

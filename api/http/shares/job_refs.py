@@ -82,7 +82,8 @@ class JobStateData(Answer):
     is_cancelled: bool
     """Whether the job was cancelled by its reference.
 
-    A partition remembers that for its last 200 such jobs that the queue has passed, and a schedule for ten minutes.
+    A partition remembers that for its last 200 such jobs that the queue has passed. The cancel of a schedule is
+    remembered for ten minutes, and that of a unique job usually until ten minutes after its time.
     """
     note: str | None
     """What the job waits for besides a free worker, or what its state means."""
