@@ -25,6 +25,8 @@ class SealedLetters(Struct, frozen=True, array_like=True, gc=False, omit_default
     """The dead letters that wait, as ranges of (first seal number, count, lowest offset of the letters' jobs)."""
     copied: tuple[int, ...] = ()
     """The first numbers of the ranges whose letters have copies of their records."""
+    replayed: tuple[tuple[int, int], ...] = ()
+    """The first number of each range that has outlasted a replay, with the replay's offset (metadata version 17)."""
 
 
 class QueueCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False, omit_defaults=True):
@@ -55,6 +57,7 @@ class QueuePosition(Struct, frozen=True, kw_only=True, omit_defaults=True):
     cancelled_count: int = 0
     cancels: tuple[tuple[int, str], ...] = ()
     """Only the cancels that the queue has yet to carry out."""
+    replayed_letters: tuple[tuple[int, int], ...] = ()
 
     @property
     def start_offset(self) -> int:

@@ -54,6 +54,7 @@ def _position(offset: GroupOffset) -> object:
         unfinished=queue.unfinished,
         dead_count=queue.dead_count,
         waiting_letters=() if queue.letters is None else queue.letters.waiting,
+        replayed_letters=() if queue.letters is None else queue.letters.replayed,
         cancelled_count=queue.cancelled_count,
         cancels=tuple((at, kind) for at, kind in queue.cancels if at >= queue.next_offset or kind == "requested"),
     )

@@ -95,7 +95,8 @@ def _moved(backed_up: GroupOffset, position: int | QueuePosition) -> GroupOffset
             next_offset=position.next_offset,
             unfinished=position.unfinished,
             dead_count=position.dead_count,
-            letters=queue.letters and SealedLetters(queue.letters.seal_key, position.waiting_letters),
+            letters=queue.letters
+            and SealedLetters(queue.letters.seal_key, position.waiting_letters, replayed=position.replayed_letters),
         )
     queue = _with_cancels(queue, position)
     start = queue.unfinished[0].first_offset if queue.unfinished else queue.next_offset

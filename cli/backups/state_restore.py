@@ -304,6 +304,7 @@ def queue_restores(
         if queue.letters is not None:
             partition |= {"seal_key": queue.letters.seal_key, "waiting_letters": queue.letters.waiting}
             partition |= {"copied_letters": queue.letters.copied} if queue.letters.copied else {}
+            partition |= {"replayed_letters": queue.letters.replayed} if queue.letters.replayed else {}
             entries_count += len(queue.letters.waiting)
         partitions.append(cast("RestoredPartition", partition))  # the stored state has the names of the route
         entries_count += 1 + len(queue.unfinished)

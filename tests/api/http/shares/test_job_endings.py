@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 import pytest_asyncio
+from msgspec import Struct, msgpack
 
 from broker.groups.share import cancels, endings
 from broker.groups.share.state import SharedPartition
@@ -152,6 +153,33 @@ async def test_q11_a_restored_queue_does_not_know_how_its_jobs_have_ended(nodes)
     await work(queue, "accept")
     assert await states(queue, refs) == ["unknown", "unknown", "finished", "finished"]
     assert [(await found(queue, ref))["is_cancelled"] for ref in refs[2:]] == [True, False]
+
+
+class LettersOfVersion16(Struct, array_like=True):
+    seal_key: int
+    waiting: tuple[tuple[int, int, int], ...]
+    copied: tuple[int, ...] = ()
+
+
+async def test_q2_a_restored_queue_knows_the_letters_that_have_outlasted_a_replay(nodes, monkeypatch):
+    queue, refs = await declared(nodes, "dead", "succeeds")
+    await work(queue, "reject", "reject")
+    await seek(queue, offset=1)
+    await work(queue, "accept")
+    assert await states(queue, refs) == ["dead", "finished"]
+    (position,) = coordinated(queue).copies()
+    assert msgpack.decode(msgpack.encode(position.queue.letters), type=LettersOfVersion16).waiting[0][1:] == (2, 0)
+    (call,) = queue_restores(queue.name, [(position, 2)])
+    restore = "POST", f"{queue.path}/offsets:restore"
+    with monkeypatch.context() as older:
+        older.setattr(features, "KNOWN_OUTCOMES", 99)
+        assert "metadata version" in (await nodes(*restore, json=json.loads(call.body))).body["message"]
+    assert (await nodes(*restore, json=json.loads(call.body))).status < 300
+
+    assert await queue.acquire() == []
+    assert await states(queue, refs) == ["dead", "unknown"]
+    assert (await retry(queue))["dead_count"] == 1
+    assert values(await queue.acquire(**WAIT)) == ["dead"]
 
 
 @pytest.mark.parametrize("is_remembered", [True, False])
