@@ -331,3 +331,24 @@ def test_only_the_handlers_frame_shows_the_record_of_a_failure(sqlite_shop, capl
     shop.inbox(lambda _, __: sys.exit(1)).drain()
     errors = [entry.exc_info[1] for entry in caplog.records if entry.exc_info]
     assert [places_of(["top-secret"], error) for error in errors] == [{f"{__name__}:<lambda>"}, set()]
+
+
+@pytest.mark.ci
+def test_the_record_during_which_processes_die_is_found_and_parked(sqlite_shop, monkeypatch):
+    """KeyboardInterrupt stands for the death, because the inbox stores nothing after it."""
+    shop = sqlite_shop
+    monkeypatch.setattr(attempts, "TRANSACTION_S", 60)
+
+    def handle(tx, event):
+        note(tx, event)
+        if event == "b1":
+            raise KeyboardInterrupt
+
+    shop.send("a1 b1 c1 b2")
+    inbox = shop.inbox(handle, retry_delays_s=[0])
+    for _ in ("together", "alone", "its retry"):
+        with pytest.raises(KeyboardInterrupt):
+            inbox.drain()
+    inbox.drain()
+    assert (shop.notes(), parked(inbox)) == ("a1 c1", {"b1": "failed", "b2": "blocked"})
+    assert inbox.parked()[0].error == "ChildProcessError: its process has ended while it ran"

@@ -12,7 +12,7 @@ from sqlalchemy import orm
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 
 from kraft_log.inbox import Inbox
-from tests.python.inbox.shops import note, parked
+from tests.python.inbox.shops import Shop, note, parked
 
 
 class Base(orm.DeclarativeBase):
@@ -260,3 +260,13 @@ def test_a_span_continues_its_records_trace_and_a_failure_is_one_error_event(sql
     assert {(offset, trace) for offset, trace, _ in spans} == {(0, 0), (1, 1), (2, 2), (3, 3)}
     assert {offset for offset, _, is_ok in spans if not is_ok} == {1, 3}
     assert (errors, has_leak) == ([[1, "AssertionError"], [3, "ValueError"]], False)
+
+
+@pytest.mark.long
+def test_a_test_drains_into_a_database_in_memory(kraft_client, topic):
+    shop = Shop(engine := sa.create_engine("sqlite://"), kraft_client, topic)
+    shop.bad = {"b1"}
+    shop.send("a1 b1")
+    inbox = shop.inbox()
+    assert (inbox.drain(), shop.notes(), parked(inbox)) == (1, "a1", {"b1": "failed"})
+    engine.dispose()
