@@ -256,19 +256,21 @@ def work(
         tasks += [partial(keep_process, pool, call)] * (processes_count or 1)
     elif has_jobs:
         tasks.append(partial(pool.work, CommandHandler(pool, arguments)))
-    for service, name in services.items():
-        own_options = structs.replace(
-            options,
-            runs_tasks=False,
-            runs_relay=service == "outbox",
-            runs_inbox=service == "inbox",
-            drains_service=drain,
-            reports_vitals=address is not None,
-        )
-        pool.health.add(part := Part("relay" if service == "outbox" else service, name), has_database=True)
-        tasks.append(partial(keep_process, pool, Call(name, environment, own_options, None, part)))
+    service_options = structs.replace(
+        options, runs_tasks=False, drains_service=drain, reports_vitals=address is not None
+    )
+    tasks += [_service_task(pool, service, name, environment, service_options) for service, name in services.items()]
     with _watched(pool, access, address, worker if has_jobs else None):
         pool.run(tasks)
+
+
+def _service_task(
+    pool: WorkerPool, service: Service, name: str, environment: dict[bytes, bytes], options: HostOptions
+) -> partial[None]:
+    """Watch the health of a relay or an inbox, and return the task that keeps its process running."""
+    pool.health.add(part := Part("relay" if service == "outbox" else service, name), has_database=True)
+    own_options = structs.replace(options, runs_relay=service == "outbox", runs_inbox=service == "inbox")
+    return partial(keep_process, pool, Call(name, environment, own_options, None, part))
 
 
 def _health_address(text: str) -> tuple[str, int]:

@@ -119,7 +119,7 @@ class Store:
         return list(map(_position_row, found))
 
     def add_partitions(self, execute: Execute, topic: str, partitions_count: int) -> None:
-        """Give each partition a row. A new topic begins at its oldest records, and an added partition at offset 0."""
+        """Give each partition a row. A new topic begins at its oldest records, and an added partition at 0 (P10)."""
         known = {row.partition: row for row in self.rows(execute) if row.topic == topic}
         start = Position(known[min(known)].position.topic_id, 0) if known else Position()
         common = {"inbox": self._name, "topic": topic, "topic_id": start.topic_id, "offset": start.offset}
