@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self
 
 from kraft_log._durations import in_seconds
+from kraft_log._hidden_locals import methods_hide_locals
 from kraft_log._hints import lists_keywords
 from kraft_log.api import AsyncApi
 from kraft_log.core.access.settings import BaseClient
@@ -17,7 +18,6 @@ from kraft_log.core.consuming.holders import TaskHolder
 from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, SESSION_TIMEOUT_S, Reading
 from kraft_log.core.consuming.member import ClientMember, check_max_records, checked_wait_s
 from kraft_log.core.consuming.reader import Item, Pages, Reader
-from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.parts import Parts, topic_names
 from kraft_log.core.producing import scheduler
 from kraft_log.core.queues import job_refs

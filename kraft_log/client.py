@@ -8,6 +8,7 @@ import sys
 from typing import TYPE_CHECKING, ClassVar, Generic, Literal, Self
 
 from kraft_log._durations import in_seconds
+from kraft_log._hidden_locals import methods_hide_locals
 from kraft_log._hints import lists_keywords
 from kraft_log.api import Api
 from kraft_log.core.access.settings import BaseClient
@@ -15,7 +16,6 @@ from kraft_log.core.batch import OpenBatch, check_commit
 from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, SESSION_TIMEOUT_S, Reading
 from kraft_log.core.consuming.member import ClientMember, check_max_records, checked_wait_s
 from kraft_log.core.consuming.reader import Item, Pages, Reader
-from kraft_log.core.hidden_locals import methods_hide_locals
 from kraft_log.core.parts import Parts, topic_names
 from kraft_log.core.producing import scheduler
 from kraft_log.core.queues import job_refs

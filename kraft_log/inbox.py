@@ -28,6 +28,7 @@ from kraft_log.core.databases import tables
 from kraft_log.core.databases.access import call_as_main, database_of, link_of, with_blocking
 from kraft_log.core.databases.database import in_thread
 from kraft_log.core.databases.dialects import check_dialect
+from kraft_log.core.databases.own_connection import OwnConnection
 from kraft_log.core.databases.places import Place
 from kraft_log.core.inbox.attempts import Attempts, Failure, Work
 from kraft_log.core.inbox.handlers import Handler
@@ -285,7 +286,8 @@ class Inbox:
         enable_log()
         session = self._client._parts.lasting_session()
         runner = Runner(self._plan._replace(handlers=self._handlers.copy()), self._place, session, stop)
-        with vitals.probing(self._figures, lambda: run(session.ask(CALLS.list_clusters()))):
+        read_figures = functools.partial(self._figures, OwnConnection(self._database))
+        with vitals.probing(read_figures, lambda: run(session.ask(CALLS.list_clusters()))):
             runner.run(drain=drain, ends_if_stuck=ends_if_stuck)
         return runner
 
@@ -319,10 +321,15 @@ class Inbox:
         if not self._handlers:
             raise TypeError("the inbox has no handlers: its module must import the modules that define them")
 
-    def _figures(self) -> dict[str, float]:
+    def _figures(self, connection: OwnConnection) -> dict[str, float]:
+        """Read the metrics' values. Unlike the application's pool, the connection has a time limit."""
         with unsampled():
-            status = self.status()
-        return {"inbox_parked_records": status.parked_count, "inbox_oldest_age_seconds": status.oldest_age_s}
+            store = Store(self._plan.name, self._database.dialect, self._place.prefix(connection.read))
+            rows = store.counts(connection.read)
+        return {
+            "inbox_parked_records": sum(count for _, count, _ in rows),
+            "inbox_oldest_age_seconds": max([0, *(age_ms for _, _, age_ms in rows)]) / 1000,
+        }
 
     @property
     def _client(self) -> Client:

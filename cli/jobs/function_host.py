@@ -550,7 +550,8 @@ def _set_up_log(options: HostOptions, *, as_json: bool) -> bool:
 def _run_service(found: Any, link: socket.socket, options: HostOptions) -> None:
     """Run the outbox's relay or the inbox until the command closes the socket."""
     class_name = f"{options.service}".title()
-    if not isinstance(found, getattr(sys.modules.get(f"kraft_log.{options.service}"), class_name, ())):
+    wanted_class: type | tuple[()] = getattr(sys.modules.get(f"kraft_log.{options.service}"), class_name, ())
+    if not issubclass(type(found), wanted_class):
         link.sendall(frame_of(Unusable(f"it must be a kraft_log.{options.service}.{class_name}")))
         return
     if options.inbox_call is not None:

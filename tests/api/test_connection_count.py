@@ -117,7 +117,7 @@ async def test_full_nodes_replicate_and_serve_no_new_kafka_client(tmp_path, mech
         replica = leader.node.replica(topic.topic_id, 0)
         await replica.append(batch(b"a"), acks=ACKS_ALL, timeout_ms=30_000)
         followers = [one for one in leader.listener._connections if getattr(one, "_has_follower", False)]
-        assert Condition.CONNECTIONS_FULL in dict(leader.node.health().findings)
+        assert Condition.CONNECTIONS_FULL in {found.condition for found in leader.node.health().findings}
         for key, request in (
             (ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1")),
             (ApiKey.PRODUCE, produce(topic.topic_id, b"b")),

@@ -105,6 +105,8 @@ class Error(Answer):
     offset: int | UnsetType = UNSET
     next_offset: int | UnsetType = UNSET
     """The offset at which a reader can continue."""
+    reason: str | UnsetType = UNSET
+    """Why a position does not apply any more. It is the part of `message` that has no advice."""
     cause: str | UnsetType = UNSET
     """Why a batch can't be read although it is intact on the disk: `too_large` to decompress, or `malformed`.
 

@@ -86,7 +86,7 @@ async def post_position_check(
     """Check that stored offsets still mean the same records, after a possible restore, recreation or log loss."""
     if body.topic_id not in (None, uuid_to_text(topic.topic_id)):
         cause = f"topic {topic.name} was recreated or restored, or the position is from another topic or cluster"
-        raise ApiError(409, OTHER_HISTORY, f"{cause}, {ADVICE}")
+        raise _other_history(cause)
     if loss_mark(topic) < body.loss_mark:
         raise ApiError(503, RETRIABLE, f"this node does not know the latest log loss of topic {topic.name} yet: retry")
     positions = {check_partition(topic, position.partition_id): position for position in body.partitions}
@@ -98,6 +98,10 @@ async def post_position_check(
         quota.charge_read(sum(sizes))
     epochs = [partition.leader_epoch for partition in topic.partitions]
     return CheckedPosition(loss_mark=loss_mark(topic), leader_epochs=epochs)
+
+
+def _other_history(reason: str, **details: int) -> ApiError:
+    return ApiError(409, OTHER_HISTORY, f"{reason}, {ADVICE}", details={"reason": reason, **details})
 
 
 async def _check_losses(context: Context, topic: Topic, positions: dict[int, PartitionPosition]) -> None:
@@ -115,15 +119,14 @@ async def _check_losses(context: Context, topic: Topic, positions: dict[int, Par
             raise ApiError(503, RETRIABLE, f"the leader of {name} has not said which records its log has lost: retry")
         if offset > (first_lost := max(0, loss_offsets[loss])):
             cause = f"{name} has lost its records from offset {first_lost} on, after they were read up to {offset}"
-            details = {"partition_id": loss.partition, "next_offset": first_lost}
-            raise ApiError(409, OTHER_HISTORY, f"{cause}, {ADVICE}", details=details)
+            raise _other_history(cause, partition_id=loss.partition, next_offset=first_lost)
 
 
 async def _check_last_record(context: Context, topic: Topic, partition: int, last: LastRecord) -> int:
     """Raise ApiError (409) if the log has another record at that offset, or ends before it. Return the bytes read."""
     name = f"{topic.name}-{partition}"
     cause = f"{name} no longer has the record that was read at offset {last.offset}, as after a start from an old copy"
-    replaced = ApiError(409, OTHER_HISTORY, f"{cause}, {ADVICE}", details={"partition_id": partition})
+    replaced = _other_history(cause, partition_id=partition)
     wanted = FetchQuery(last.offset, None, 1, 1, 0, READ_COMMITTED, 1)
     try:
         batches = await fetch_batches(context, topic, partition, wanted, may_forward=True)

@@ -74,6 +74,8 @@ class Failure(NamedTuple):
     """The indexes of the records that may be at fault."""
     context: Context | None = None
     """The context in which the error was reported, if it was. A log entry in that context adds no second event."""
+    is_overdue: bool = False
+    """Whether the handler has passed its time limit."""
 
 
 def cause_of(raised: BaseException) -> Cause:
@@ -112,6 +114,10 @@ class Attempts:
     def close(self) -> None:
         self._handlers.close()
         self._own.close()
+
+    def reset_time_limit(self) -> None:
+        """Undo the longer limits that an outage has left behind."""
+        self._own.reset_time_limit()
 
     def read(self, statement: str, parameters: Parameters | None = None, /) -> Sequence[Any]:
         with unsampled():
@@ -164,7 +170,7 @@ class Attempts:
         if monotonic() > began_s + WITNESS_S:
             raise outage
         error = TimeoutError(f"the handler ran longer than its time limit of {self._time_limit_s:g} s")
-        return Failure(error, "record", suspects)
+        return Failure(error, "record", suspects, is_overdue=True)
 
 
 class _Attempt(Generic[T]):

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 WAIT_MS: Final = 1000
 UNCHECKED: Final = -1
 _ONE_ROUND: Final[Options] = {"patient": False, "timeout_s": 10.0}
+_ONE_TRY: Final[Options] = {**_ONE_ROUND, "retry": False}
 """An outage must not pass unseen, because the cluster may come back as an old copy of itself."""
 _RECREATED: Final = "its topic was recreated or restored, or its position is from another cluster"
 
@@ -117,7 +118,9 @@ class _Read:
         del self._cursors[partition]
 
     async def _topic_id(self) -> str:
-        return (await self._session.ask(CALLS.get_topic(self._topic), **_ONE_ROUND))["topic_id"]
+        topic_id = (await self._session.ask(CALLS.get_topic(self._topic), **_ONE_ROUND))["topic_id"]
+        assert topic_id is not None
+        return topic_id
 
     def _compare_topic_id(self, topic_id: str) -> None:
         for partition, cursor in list(self._cursors.items()):
@@ -141,13 +144,13 @@ class _Read:
                     continue
                 is_lost = error.code == OTHER_HISTORY
                 for partition in group:
-                    self._end(partition, LostPosition(str(error).partition(", so ")[0]) if is_lost else error)
+                    self._end(partition, LostPosition(error.details["reason"]) if is_lost else error)
 
     async def _check_together(self, partitions: list[int], topic_id: str, loss_mark: int) -> None:
         entries = [_entry_of(partition, self._cursors[partition].position) for partition in partitions]
         request: PositionCheck = {"topic_id": topic_id, "loss_mark": loss_mark, "partitions": entries}
         call = CALLS.check_position(self._topic, request)._replace(is_write=False)
-        checked = await self._session.ask(call, retry=False, **_ONE_ROUND)
+        checked = await self._session.ask(call, **_ONE_TRY)
         for partition in partitions:
             leader_epoch = checked["leader_epochs"][partition]
             position = self._cursors[partition].position._replace(topic_id=topic_id, leader_epoch=leader_epoch)

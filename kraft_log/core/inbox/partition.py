@@ -119,6 +119,10 @@ class Partition:
     def has_page(self) -> bool:
         return self._page is not None
 
+    @property
+    def has_unstored_failure(self) -> bool:
+        return bool(self._failures)
+
     def take(self, page: Page) -> None:
         """Take the page that begins at `cursor`."""
         self.cursor = page.end
@@ -193,8 +197,7 @@ class Partition:
             return
         records = batch.records[: self._count_to_run(batch.records)]
         if batch.is_retry or self._needs_trial or self._alone_count:
-            trial = Trial(self._shared.instance, records[0].offset, len(records))
-            self._write(Change(self.row.position, trial=trial, stop_reason=self.row.stop_reason))
+            self._write_trial(Trial(self._shared.instance, records[0].offset, len(records)))
         stamp = new_stamp()
 
         def end(execute: Execute, count: int) -> tuple[Change, PositionRow, bool]:
@@ -221,6 +224,9 @@ class Partition:
         if not self._failures:
             return count
         return min([count, *(index for index, record in enumerate(records) if record.offset in self._failures)])
+
+    def _write_trial(self, trial: Trial | None) -> None:
+        self._write(Change(self.row.position, trial=trial, stop_reason=self.row.stop_reason))
 
     def _write(self, change: Change) -> None:
         store = self._shared.store
@@ -260,9 +266,15 @@ class Partition:
         if is_passing or failure.cause == "conflict":
             if failure.cause == "conflict":  # a smaller transaction holds fewer locks
                 self._suspects_count = suspects.stop
+                if self.row.trial is not None:  # the next owner would take it for a death
+                    self._write_trial(None)
             raise HeldUpError from failure.error
         if run_count < len(batch.records):  # these records may have made the next one fail
             self._failures.pop(batch.records[run_count].offset, None)
+        if len(suspects) > 1 and failure.is_overdue:  # each half would cost the time limit again
+            self._alone_count = suspects.stop
+            self._write_trial(Trial(self._shared.instance, batch.records[0].offset, suspects.stop))
+            return
         if len(suspects) > 1:
             if not self._suspects_count:
                 text = "inbox %s: %d records of %s have failed together, and run in smaller transactions: %s"

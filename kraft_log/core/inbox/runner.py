@@ -42,6 +42,8 @@ LOOK_S: Final = 1.0
 STOP_POLL_S: Final = 0.1
 FIRST_PAUSE_S: Final = 0.02
 PAUSE_S_MAX: Final = 2.0
+STORING_S_MAX: Final = 5.0
+"""For how long an instance with a stuck handler goes on, to park the record before its process is replaced."""
 DRAIN_PATIENCE_S_MAX: Final = 60.0
 LOCKING_PROBLEM: Final = "the inbox's writes can make the application's transactions fail with 'database is locked'"
 
@@ -110,6 +112,7 @@ class Runner:
         self._reads: dict[str, _Read] = {}
         self._look_due_s = -math.inf
         self._has_advised = False
+        self._stuck_since_s = math.inf
 
     @property
     def has_stuck_handler(self) -> bool:
@@ -131,7 +134,7 @@ class Runner:
 
     def _loop(self, ends: Mapping[str, tuple[str, Mapping[int, int]]] | None, *, ends_if_stuck: bool) -> None:
         pause_s = FIRST_PAUSE_S
-        while not self._stop.is_set() and not (ends_if_stuck and self.has_stuck_handler):
+        while not self._stop.is_set() and not (ends_if_stuck and self._needs_new_process()):
             self._news.clear()
             try:
                 is_busy = self._step()
@@ -147,10 +150,18 @@ class Runner:
                 self._sleep(pause_s)
                 pause_s = min(2 * pause_s, PAUSE_S_MAX)
                 continue
+            self._attempts.reset_time_limit()
             self._problems.end("database", "it has reached its database again")
             pause_s = FIRST_PAUSE_S
             if not is_busy:
                 self._news.wait(FIRST_PAUSE_S if self._pauses_s else STOP_POLL_S)
+
+    def _needs_new_process(self) -> bool:
+        if not self.has_stuck_handler:
+            return False
+        self._stuck_since_s = min(self._stuck_since_s, monotonic())
+        has_failures = any(partition.has_unstored_failure for partition in self._partitions.values())
+        return not has_failures or monotonic() > self._stuck_since_s + STORING_S_MAX
 
     def _sleep(self, seconds: float) -> None:
         end_s = monotonic() + seconds
@@ -274,6 +285,7 @@ class Runner:
             decoded=self._decoded,
         )
         partition = self._partitions[key] = Partition(shared, plan.handlers[row.topic], row)
+        self._end_pause(partition, "write")  # another instance may have done the work that had failed here
         if is_in_log:
             self._membership.note_start(key, row.position.offset)
         return partition

@@ -270,12 +270,12 @@ class Store:
         for row_id, key_hash in set(dropped):
             if key_hash is not None:
                 self._unblock_next(execute, row_id, key_hash)
-        execute(
-            f"""UPDATE {self._positions} AS own SET parked_count = (
-                SELECT count(*) FROM {self._parked} WHERE position_id = own.id)
-            WHERE inbox = :inbox AND parked_count > 0""",
-            {"inbox": self._name},
-        )
+        for row_id in {row_id for row_id, _ in dropped}:  # only these rows are sure to be locked
+            execute(
+                f"""UPDATE {self._positions}
+                SET parked_count = (SELECT count(*) FROM {self._parked} WHERE position_id = :id) WHERE id = :id""",
+                {"id": row_id},
+            )
         return len(dropped)
 
     def _change_parked(self, execute: Execute, start: str, ids: Sequence[str] | None) -> list[tuple[int, str | None]]:

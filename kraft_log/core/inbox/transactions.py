@@ -126,10 +126,17 @@ def _limits(time_limit_s: float) -> str:
 
     The limit for an idle transaction frees the locks of a frozen instance.
     """
-    defaults = {"statement_timeout": time_limit_s, "lock_timeout": min(_LOCK_WAIT_S_MAX, time_limit_s / 2)}
+
+    def milliseconds(name: str, default_s: float) -> str:
+        setting = f"1000 * extract(epoch FROM CAST(current_setting('{name}') AS interval))"
+        return f"coalesce(nullif({setting}, 0), {default_s * 1000:.0f})"
+
+    statement_ms = milliseconds("statement_timeout", time_limit_s)
+    # The wait for a lock must end first, because a statement that times out counts as its record's fault.
+    lock_ms = f"least({milliseconds('lock_timeout', min(_LOCK_WAIT_S_MAX, time_limit_s / 2))}, {statement_ms} / 2)"
     values = {
-        name: f"coalesce(nullif(current_setting('{name}'), '0'), '{seconds * 1000:.0f}')"
-        for name, seconds in defaults.items()
+        "statement_timeout": f"CAST(ceil({statement_ms}) AS text)",
+        "lock_timeout": f"CAST(ceil({lock_ms}) AS text)",
     }
     values["idle_in_transaction_session_timeout"] = f"'{(time_limit_s + _IDLE_GRACE_S) * 1000:.0f}'"
     return "SELECT " + ", ".join(f"set_config('{name}', {value}, true)" for name, value in values.items())

@@ -647,7 +647,9 @@ class Routes:
     def encode_records(self, topic: str, body: api_types.EncodeRequest) -> Call[api_types.EncodeResponse]:
         """Encode JSON by a schema, without writing it."""
         return build(
-            f"POST /v3/clusters/-/topics/{segment(topic)}/records:encode", body=body, shapes=("schema_id results",)
+            f"POST /v3/clusters/-/topics/{segment(topic)}/records:encode",
+            body=body,
+            shapes=("schema_id schema_version results",),
         )
 
     @route
@@ -1615,6 +1617,7 @@ class Routes:
         partition: int | None = None,
         offset: int | None = None,
         state: Literal["delayed", "dying", "running", "waiting"] | None = None,
+        with_ref: bool | None = None,
         limit: int | None = None,
     ) -> Call[api_types.JobList]:
         """List the running and delayed jobs, or show the state of one record.
@@ -1623,7 +1626,14 @@ class Routes:
         """
         return build(
             f"GET /v3/clusters/-/share-groups/{segment(group)}/jobs",
-            {"topic": topic, "partition": partition, "offset": offset, "state": state, "limit": limit},
+            {
+                "topic": topic,
+                "partition": partition,
+                "offset": offset,
+                "state": state,
+                "with_ref": with_ref,
+                "limit": limit,
+            },
             shapes=("jobs total_count deliveries_max",),
         )
 
@@ -1816,11 +1826,7 @@ class Routes:
 
     @route
     def preview_changes(self, body: api_types.ProposedChanges) -> Call[api_types.ChangePreview]:
-        """Say what other requests would destroy, without making them.
-
-        Each change needs its own permission, or the permission to describe what it changes. It is judged against
-        the cluster as it is now.
-        """
+        """Say what other requests would destroy, without making them."""
         return build("POST /v3/clusters/-/changes:preview", body=body, shapes=("consequences invalid",))
 
     @route

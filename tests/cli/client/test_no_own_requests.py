@@ -26,5 +26,6 @@ def test_a_path_is_noticed(source):
 
 def test_no_path_of_a_route_is_in_the_command_line():
     sources = {str(file.relative_to(CLI)): file.read_text(encoding="utf-8") for file in CLI.rglob("*.py")}
+    del sources["jobs/health_server.py"]  # it serves such paths itself, and requests none
     suspects = {name: source for name, source in sources.items() if any(f"/{root}" in source for root in ROOTS)}
     assert {name: paths for name, source in suspects.items() if (paths := paths_in(source))} == {}

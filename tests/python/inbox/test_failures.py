@@ -352,3 +352,39 @@ def test_the_record_during_which_processes_die_is_found_and_parked(sqlite_shop, 
     inbox.drain()
     assert (shop.notes(), parked(inbox)) == ("a1 c1", {"b1": "failed", "b2": "blocked"})
     assert inbox.parked()[0].error == "ChildProcessError: its process has ended while it ran"
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(("many", "hangs_count"), [(False, 1), (True, 2)])
+def test_a_record_that_hangs_costs_few_processes(postgres_shop, monkeypatch, many, hangs_count):
+    """Each run stands for a process of `kraft work`, which ends after a handler that can't be stopped."""
+    shop = postgres_shop
+    monkeypatch.setattr(attempts, "GRACE_S", 0.3)
+    monkeypatch.setattr(attempts, "TRANSACTION_S", 1)
+    has_ended = threading.Event()
+
+    def handle(_, events):
+        if "c1" in events:
+            has_ended.wait(60)
+
+    shop.send("a1 b1 c1 d1 e1 f1 g1 h1")
+    inbox = shop.inbox(handle, many=many, time_limit_s=0.5)
+    try:
+        for _ in range(hangs_count):
+            inbox._run(threading.Event(), drain=False, ends_if_stuck=True)
+    finally:
+        has_ended.set()
+    assert parked(inbox) == {"c1": "failed"}
+
+
+@pytest.mark.regression
+def test_the_applications_short_statement_timeout_makes_a_wait_for_a_lock_use_no_retry(postgres_shop):
+    shop = postgres_shop
+    hasty = sa.create_engine(shop.engine.url, connect_args={"options": "-c statement_timeout=600"})
+    shop.send("a1")
+    inbox = shop.inbox(engine=hasty)
+    with shop.engine.begin() as migration:
+        migration.exec_driver_sql("LOCK notes")
+        inbox.drain()
+    assert parked(inbox) == {"a1": "retrying"}
+    hasty.dispose()

@@ -129,6 +129,7 @@ def near_every_limit():
     story.condition("node_overloaded_notice", 1, is_named=False)
     story.add("kraft_share_group_oldest_job_age_seconds", 900, **QUEUE).add("kafka_consumergroup_lag", 50_000)
     story.add("kraft_store_checkpoint_age_seconds", 7000).add("kraft_store_checkpoint_interval_seconds", 3600)
+    story.add("kraft_work_outbox_oldest_age_seconds", 300).add("kraft_work_inbox_oldest_age_seconds", 900)
     story.add("kraft_log_directory_free_bytes", 11).add("kraft_log_directory_size_bytes", 100)
     story.add("kraft_replica_dropouts_total", lambda minute: 5000 * (minute > 5))
     story.add("kraft_follower_lag_seconds", lambda minute: 3 if minute == 5 else 1, follower=3, in_sync="true")
@@ -243,6 +244,9 @@ STORIES = {
         Story().add(START, 300, node_id=1), app_kubernetes_io_instance="b"
     ),
     "dead letters wait": lasting("DeadLettersWait", "kraft_share_group_dead_letters", minutes=16, **QUEUE),
+    "a worker is unhealthy": lasting("WorkerUnhealthy", "kraft_work_healthy", 0, minutes=3),
+    "no relay sends a row": lasting("OutboxRowOld", "kraft_work_outbox_oldest_age_seconds", 301),
+    "a record stays parked": lasting("InboxRecordParked", "kraft_work_inbox_oldest_age_seconds", 901),
 }
 
 

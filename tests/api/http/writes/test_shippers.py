@@ -61,7 +61,7 @@ async def test_the_log_the_metrics_and_the_health_of_every_node_name_what_was_no
         assert 'kraft_lines_left_out_total{topic="t"} 4' in metrics
         assert 'kraft_line_requests_refused_total{topic="typo",status="503"} 1' in metrics
         third = cluster.running_nodes[2]
-        await until(lambda: Condition.LINES_REFUSED in dict(third.health().findings))
+        await until(lambda: Condition.LINES_REFUSED in {found.condition for found in third.health().findings})
         health = (await ask(3, "GET", "/v3/clusters/-/health"))[1]
         assert "node 1 has left out 4 lines for topic t" in health
         assert "kraft topic config t -c max.message.bytes=" in health

@@ -232,7 +232,7 @@ async def test_health_names_a_queue_without_dead_letters_until_somebody_chooses(
     )
     (finding,) = DroppingQueues(broker, host).findings()
     assert f"queue '{queue.name}' has no dead-letter queue, so it drops" in finding.text
-    await until(lambda: Condition.QUEUE_DROPS_JOBS in dict(broker.health().findings))
+    await until(lambda: Condition.QUEUE_DROPS_JOBS in {found.condition for found in broker.health().findings})
     await queue.configure(errors_deadletterqueue_topic_name="")
     assert DroppingQueues(broker, host).findings() == []
 
