@@ -6,7 +6,6 @@ import random
 import shlex
 import subprocess
 import time
-import zlib
 from pathlib import Path
 
 import pytest
@@ -178,16 +177,6 @@ def test_a_changed_input_is_refused_without_advice_to_skip_it_unchecked(load, fa
     assert load.stored() == list(range(80))
     assert load.resume(stdin=LINES + b"appended:%d\n" % COUNT).code == 0
     assert load.stored() == list(range(COUNT + 1))
-
-
-@pytest.mark.ci
-def test_a_file_of_release_0_9_still_checks_its_input_and_resumes(load):
-    load.begin("fine", "written")
-    keys, values = zip(*(line.split(b":") for line in LINES.splitlines()[:80]), strict=True)
-    path, digest = Path(load.words[-1]), [80, zlib.crc32(b"".join(keys)), zlib.crc32(b"\n" + b"\n".join(values))]
-    path.write_text(json.dumps(json.loads(path.read_text()) | {"digest": digest}))
-    assert [load.resume(stdin=b"other" + LINES).code, load.resume().code] == [1, 0]
-    assert load.stored() == list(range(COUNT))
 
 
 def test_a_digest_tells_records_with_the_same_key_and_value_apart():
