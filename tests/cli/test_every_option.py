@@ -76,6 +76,7 @@ NOT_RUN = {
     *("up", "down", "purge", "init", "node", "node certificate", "doctor", "status", "open", "client-config"),
     *("log dirs", "log verify", "log dump", "log export", "user create", "user password", "schema register"),
     *("schema check", "produce", "consume", "work", "top", "group describe", "mirror", "mirror promote"),
+    *("inbox parked", "inbox retry", "inbox drop", "inbox resume"),
 }
 """The commands whose options are about files, processes or streams. tests/clients compares the shims with Kafka's."""
 UNSEEN = {
