@@ -3,8 +3,8 @@
 import pytest
 
 from kraft_log import Refused
+from tests.python.databases.logins import clients
 from tests.python.inbox.shops import Shop
-from tests.python.outbox.test_logins import clients
 
 __all__ = ["clients"]
 
