@@ -5,27 +5,35 @@
     python -m scripts.bench.workers --tasks           # empty tasks beside the functions of --call
     python -m scripts.bench.workers --retries         # a partition with 100,000 waiting retries beside one without
     python -m scripts.bench.workers --against PATH --idle
+    python -m scripts.bench.workers --against PATH --delay
 
 All workers use one node of this checkout, one at a time and in rotation. A job notes the time and does nothing else,
 so a rate leaves out the start and the end of the worker. With `--processes` each job computes for about 20 ms.
 
 With `--idle`, each checkout has three nodes of its own, at which its workers wait for jobs, both at the same time. The
 figure is the CPU time that a worker adds to these nodes.
+
+With `--delay`, each checkout has a node and an idle worker of its own, and the two enqueue one job at a time in turns.
+The figure is the time from the call of `enqueue` to the first line of the task.
 """
 
 import itertools
 import os
+import select
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from subprocess import PIPE
 from typing import Final, NamedTuple
 
 from kraft_log import Client
 from scripts.bench.nodes import cluster
+from scripts.bench.peers.processes import running
 from scripts.bench.report import bound, parser, show
 
 NOISE: Final = 0.95
@@ -84,6 +92,25 @@ def nothing(value: str):
 @awaited.task(name="nothing")
 async def await_nothing(value: str):
     times.append(time.time())
+"""
+DELAY_MAX: Final = 0.7
+"""The longest median delay of a job on an idle queue, in relation to that of release 0.16.0."""
+DELAYED_JOBS: Final = 60
+"""The jobs of one round. The first round only warms the processes up."""
+DELAY_APPLICATION: Final = """
+import os, random, sys, time
+from kraft_log.tasks import Queue
+starts = os.open("starts", os.O_RDWR)
+queue = Queue("delay")
+@queue.task
+async def note():
+    os.write(starts, b"%f" % time.monotonic())
+def measure():
+    for _ in sys.stdin:
+        time.sleep(random.uniform(0.02, 0.04))
+        began_s = time.monotonic()
+        note.enqueue()
+        print(1000 * (float(os.read(starts, 100)) - began_s), flush=True)
 """
 JOB: Final = {"task": "nothing", "kwargs": {"value": "x" * 100}, "id": "0" * 32}
 
@@ -151,7 +178,7 @@ class Workers:
                 list(map(str, command)),
                 cwd=self._folder,
                 env=environment,
-                stdout=subprocess.PIPE,
+                stdout=PIPE,
                 stderr=errors,
                 check=False,
                 timeout=120,
@@ -194,6 +221,49 @@ def idle_costs(environments: list[Path], directory: str | None) -> list[float]:
         return [1000 * (total - idle) / IDLE_S / IDLE_WORKERS for total, idle in pairs]
 
 
+@contextmanager
+def idle_queue(programs: Path, directory: str | None) -> Iterator[Callable[[], float]]:
+    """Run a node and a worker from a folder of programs. Yield a function that returns the delay of a new job in ms."""
+    with cluster(1, directory=directory, kraft=str(programs / "kraft")) as made, tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        (folder / "app.py").write_text(DELAY_APPLICATION, encoding="utf-8")
+        environment = os.environ | {"KRAFT_BOOTSTRAP_SERVER": f"127.0.0.1:{made.nodes[0].port}"}
+        os.mkfifo(folder / "starts")
+        worker = [str(programs / "kraft"), "work", "--tasks", "app:queue", "-j", "8", "--quiet"]
+        command = [str(programs / "python"), "-c", "import app; app.measure()"]
+        with (
+            running(worker, folder, environment),
+            subprocess.Popen(command, cwd=folder, env=environment, stdin=PIPE, stdout=PIPE, bufsize=0) as producer,
+        ):
+
+            def delay_ms() -> float:
+                assert producer.stdin is not None
+                assert producer.stdout is not None
+                producer.stdin.write(b"\n")
+                has_started = select.select([producer.stdout], [], [], 30)[0]
+                assert has_started, "a job has not started"
+                return float(producer.stdout.readline())
+
+            try:
+                yield delay_ms
+            finally:
+                producer.kill()
+
+
+def delay_rows(environments: list[Path], directory: str | None, rounds_count: int) -> list[dict[str, object]]:
+    with ExitStack() as stack:
+        queues = [stack.enter_context(idle_queue(programs, directory)) for programs in environments]
+        turns = [[delay_ms() for delay_ms in queues] for _ in range((1 + rounds_count) * DELAYED_JOBS)]
+    ours, other = (statistics.quantiles(delays, n=100) for delays in zip(*turns[DELAYED_JOBS:], strict=True))
+    rows: list[dict[str, object]] = []
+    for name, index in ("median", 49), ("p99", 98):
+        ratio = ours[index] / other[index]
+        verdict = bound(ratio, at_most=DELAY_MAX) if name == "median" else None
+        what = f"ms from enqueue to the start when idle, {name}"
+        rows.append({"what": what, "ours": ours[index], "other": other[index], "ratio": ratio, "bound": verdict})
+    return rows
+
+
 def compared(what: str, pairs: list[tuple[float, float]], at_least: float) -> dict[str, object]:
     ratio = statistics.median(ours / other for ours, other in pairs)
     ours, other = map(statistics.median, zip(*pairs, strict=True))
@@ -232,12 +302,17 @@ def main() -> None:
     )
     options.add_argument("--rounds", type=int, default=5)
     options.add_argument("--idle", action="store_true", help="with --against, compare the cost of idle workers")
+    options.add_argument("--delay", action="store_true", help="with --against, compare the delay on an idle queue")
     chosen = options.parse_args()
     ours = Path(sys.executable).parent
     rounds = range(chosen.rounds)
+    if (chosen.idle or chosen.delay) and chosen.against is None:
+        options.error("--idle and --delay need --against")
+    if chosen.delay:
+        environments = [ours, chosen.against.resolve() / ".venv/bin"]
+        show("workers", delay_rows(environments, chosen.directory, chosen.rounds), as_json=chosen.json)
+        return
     if chosen.idle:
-        if chosen.against is None:
-            options.error("--idle needs --against")
         own, other = idle_costs([ours, chosen.against.resolve() / ".venv/bin"], chosen.directory)
         row = {"what": "CPU ms a second for an idle worker", "ours": own, "other": other, "saving": other / own}
         show("workers", [row | {"bound": bound(other / own, at_least=IDLE_SAVING_MIN)}], as_json=chosen.json)
