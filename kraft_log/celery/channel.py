@@ -3,11 +3,11 @@
 Threads talk to the cluster, but only the thread that calls `deliver_private` and `deliver_task` runs callbacks.
 """
 
-import contextlib
+import functools
 import re
 import uuid
-from collections.abc import Callable, Iterator
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple, ParamSpec, TypeVar
 
 from amqp.protocol import queue_declare_ok_t
 from kombu.exceptions import ChannelError, OperationalError
@@ -30,6 +30,9 @@ from kraft_log.core.queues.job_locks import JOBS_MAX, LAST_VERDICTS_S
 from kraft_log.errors import OutcomeUnknown, Refused, Unavailable
 from kraft_log.records import Message
 
+P = ParamSpec("P")
+T = TypeVar("T")
+
 UNLIMITED_PREFETCH_COUNT: Final = 1_000
 _GENERATED_NAME: Final = re.compile(r"(amq\.gen-)?[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
@@ -38,12 +41,15 @@ class ClusterUnavailableError(OperationalError):
     """The client's retries have timed out. kombu does not retry this error, which would multiply the wait."""
 
 
-@contextlib.contextmanager
-def _without_kombus_retries() -> Iterator[None]:
-    try:
-        yield
-    except (Unavailable, OutcomeUnknown) as error:
-        raise ClusterUnavailableError(str(error)) from error
+def _without_kombus_retries(method: Callable[P, T]) -> Callable[P, T]:
+    @functools.wraps(method)
+    def call(*arguments: P.args, **keywords: P.kwargs) -> T:
+        try:
+            return method(*arguments, **keywords)
+        except (Unavailable, OutcomeUnknown) as error:
+            raise ClusterUnavailableError(str(error)) from error
+
+    return call
 
 
 class ProcessState:
@@ -69,7 +75,7 @@ class _QueueLengths(NamedTuple):
 
     application: Application
 
-    @_without_kombus_retries()
+    @_without_kombus_retries
     def llen(self, name: str) -> int:
         return task_queues.waiting_count(self.application, name) or 0
 
@@ -108,7 +114,7 @@ class Channel(virtual.Channel):
         queues = (queues | shared.bindings.queues()) - shared.private_queues.mailboxes.keys()
         shared.enlistment.add(map(shared.application.topic_of, queues))
 
-    @_without_kombus_retries()
+    @_without_kombus_retries
     def queue_declare(self, queue: str = "", passive: bool = False, **options: Any) -> queue_declare_ok_t:
         shared = self._shared()
         queue = queue or f"amq.gen-{uuid.uuid4()}"
@@ -129,7 +135,7 @@ class Channel(virtual.Channel):
             self._temporary_queues.add(queue)
         return queue_declare_ok_t(queue, 0, 0)
 
-    @_without_kombus_retries()
+    @_without_kombus_retries
     def queue_bind(self, queue: str, exchange: str = "", routing_key: str = "", **_: Any) -> None:
         if not exchange:
             return
@@ -182,7 +188,7 @@ class Channel(virtual.Channel):
 
     # ---- publishing
 
-    @_without_kombus_retries()
+    @_without_kombus_retries
     def basic_publish(
         self,
         message: Envelope,
@@ -218,7 +224,7 @@ class Channel(virtual.Channel):
     def create_publish_batch(self, max_size: int) -> PublishBatch:
         return PublishBatch(self, self._write_batch, max_size)
 
-    @_without_kombus_retries()
+    @_without_kombus_retries
     def _write_batch(self, topic: str, messages: list[Message]) -> None:
         shared = self._shared()
         shared.application.with_topic(topic, lambda topic: shared.application.client.send_many(topic, messages))
