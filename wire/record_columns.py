@@ -13,11 +13,12 @@ from wire.records import Header, encode_headers, varint, varints
 
 _NULL: Final = varint(-1)
 _ZERO: Final = varint(0)
+_SHORT_BYTES: Final = 8192
 
 
 def encode_columns(keys: Sequence[bytes] | None, values: Sequence[bytes], headers: Sequence[Header]) -> list[bytes]:
     """Encode records like `encode_records`, if they all have the batch's base timestamp and the same `headers`."""
-    fields: list[Iterable[bytes]] = [repeat(_ZERO + _ZERO), _offset_deltas(len(values))]  # attributes, timestamp delta
+    fields: list[Iterable[bytes]] = [_beginnings(1 << len(values).bit_length())]
     fields += [repeat(_NULL)] if keys is None else [_lengths(keys), keys]
     fields += [_lengths(values), values, repeat(encode_headers(headers))]
     records = list(map(b"".join, zip(*fields, strict=False)))
@@ -28,14 +29,22 @@ def encode_columns(keys: Sequence[bytes] | None, values: Sequence[bytes], header
 
 
 def _lengths(contents: Sequence[bytes]) -> list[bytes]:
-    return varints(list(map(len, contents)))
-
-
-def _offset_deltas(count: int) -> list[bytes]:
-    # The count is rounded up to a power of two, so that the cache holds only a few lists.
-    return _varints_below(1 << count.bit_length())[:count]
+    short = _short_lengths()
+    try:
+        return [short[len(content)] for content in contents]
+    except IndexError:
+        return varints(list(map(len, contents)))
 
 
 @cache
-def _varints_below(end: int) -> list[bytes]:
-    return list(map(varint, range(end)))
+def _short_lengths() -> list[bytes]:
+    return varints(range(_SHORT_BYTES))
+
+
+@cache
+def _beginnings(count: int) -> list[bytes]:
+    """Return the attributes, the timestamp delta and the offset delta of a batch's first records.
+
+    `count` is a power of two, so that the cache holds only a few lists.
+    """
+    return [_ZERO + _ZERO + delta for delta in varints(range(count))]

@@ -45,18 +45,25 @@ def partitions_for_keys(keys: Sequence[bytes], partitions: int) -> list[int]:
     """Return the partition for each key, like `partition_for_key` but faster for many keys."""
     if partitions == 1:
         return [0] * len(keys)
-    by_length: dict[int, list[bytes]] = {}
+    lengths = list(map(len, keys))
+    by_length: dict[int, list[bytes]] = {length: [] for length in set(lengths)}
+    if len(by_length) == 1:
+        return _partitions_for_alike(keys, partitions)
     for key in keys:
-        by_length.setdefault(len(key), []).append(key)
-    hashes = {
-        length: iter(_murmur2_of_many(alike) if len(alike) >= TOGETHER_MIN else map(murmur2, alike))
-        for length, alike in by_length.items()
-    }
-    return [(next(hashes[len(key)]) & 0x7FFFFFFF) % partitions for key in keys]
+        by_length[len(key)].append(key)
+    found = {length: iter(_partitions_for_alike(alike, partitions)) for length, alike in by_length.items()}
+    return [next(found[length]) for length in lengths]
+
+
+def _partitions_for_alike(keys: Sequence[bytes], partitions: int) -> list[int]:
+    """Return the partitions for keys that all have the same length."""
+    if len(keys) < TOGETHER_MIN:
+        return [partition_for_key(key, partitions) for key in keys]
+    return [value % partitions for value in _murmur2_of_many(keys)]
 
 
 def _murmur2_of_many(keys: Sequence[bytes]) -> Sequence[int]:
-    """Hash keys that all have the same length. The lower 32 bits of each returned number are that key's `murmur2`."""
+    """Return the lower 31 bits of each key's `murmur2`, for keys that all have the same length."""
     count = len(keys)
     length = len(keys[0])
     joined = b"".join(keys)
@@ -79,5 +86,5 @@ def _murmur2_of_many(keys: Sequence[bytes]) -> Sequence[int]:
     if whole < length:
         values = ((values ^ lanes_of(whole, length - whole)) * _MULTIPLIER) & mask
     values = (((values ^ (values >> 13)) & mask) * _MULTIPLIER) & mask
-    values ^= values >> 15
+    values = (values ^ (values >> 15)) & (ones * 0x7FFFFFFF)
     return struct.unpack(f"<{count}Q", values.to_bytes(_LANE_BYTES * count, "little"))

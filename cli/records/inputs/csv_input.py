@@ -9,11 +9,11 @@ the same records, and alone reports errors.
 """
 
 import csv
-import io
 import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import islice
 from typing import Final
 
@@ -22,11 +22,13 @@ import msgspec
 from cli.records.csv_cells import EXACT_HEADER_START
 from cli.records.inputs.csv_layout import (
     BLANKS,
+    Columns,
     Row,
     check_for_title,
     choose_separator,
     column_names,
     extent,
+    has_no_empty_row,
     quoted_empty_cells,
     sample_rows,
 )
@@ -52,6 +54,7 @@ _NO_QUOTES: Final = "If quotes are ordinary characters in this file, add --no-qu
 _EXPORT_SIGNS: Final = frozenset({"topic_name", "partition_id", "offset", "key", "value"})
 """The columns by which a file of `kraft consume --format csv` is recognised, even after it was edited."""
 _TOTAL: Final = re.compile(r"\s*(grand )?(totals?|sum|summe|gesamt):?\s*", re.IGNORECASE)
+_encode_lines: Final = msgspec.json.Encoder().encode_lines
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,7 +88,8 @@ class _Lines:
 
     def fill(self) -> None:
         """Wait for the next piece of the input, and add its complete lines to `waiting`."""
-        lines = io.StringIO(self._rest + self._source.read(), newline="").readlines()
+        # Unlike a text, bytes are not also split at form feeds and at Unicode's separators.
+        lines = list(map(bytes.decode, (self._rest + self._source.read()).encode().splitlines(keepends=True)))
         # A CR at the end of a piece may be the first half of a CRLF.
         self._rest = lines.pop() if lines and not lines[-1].endswith("\n") and not self._source.is_over else ""
         if len(self._rest) > RECORD_CHARACTERS_MAX:
@@ -171,9 +175,9 @@ class CsvReader:
                 self._check_width(row)
                 yield self._record(row, skips_blanks=has_blanks)
                 last = row
-                while block := self._usual_rows(skips_blanks=has_blanks):
-                    yield self._run_of(block)
-                    last = Row(self._lines.taken, block[-1])
+                while columns := self._usual_columns(skips_blanks=has_blanks):
+                    yield self._run_of(columns)
+                    last = Row(self._lines.taken, [column[-1] for column in columns])
         if last is not None and _TOTAL.fullmatch(last.cells[0]):
             self._notice(f"line {last.number} looks like a row of totals, and becomes a record like the others")
 
@@ -248,8 +252,8 @@ class CsvReader:
         quoting: Final = csv.QUOTE_MINIMAL if self._has_quotes else csv.QUOTE_NONE
         return csv.reader(lines, delimiter=self._separator, skipinitialspace=skips_blanks, strict=True, quoting=quoting)
 
-    def _usual_rows(self, *, skips_blanks: bool) -> list[list[str]]:
-        """Take the next waiting lines if each is a row that needs no check or conversion. Otherwise take none."""
+    def _usual_columns(self, *, skips_blanks: bool) -> Columns:
+        """Take the next waiting lines and return their cells, if each is a row that needs no check or conversion."""
         options = self._options
         lines = self._lines
         if lines.taken < self._unusual_end or not self._records.keeps_cells or "" in self._names or not lines.waiting:
@@ -261,26 +265,40 @@ class CsvReader:
         has_doubtful_quotes = self._separator == "\t" and '"' in text
         if has_header or has_doubtful_quotes or BYTE_ORDER_MARK in text or len(text) > RECORD_CHARACTERS_MAX:
             return []
-        try:
-            rows = list(self._reader(texts, skips_blanks=skips_blanks))
-        except csv.Error:
-            return []
-        if len(rows) < len(texts) or set(map(len, rows)) != {len(self._names)}:
+        if not (columns := self._columns_of(texts, text, skips_blanks=skips_blanks)):
             return []
         assert self._watch is not None
-        if not (all(map(extent, rows)) if options.has_one_header else self._watch.are_usual(rows)):
+        if not (has_no_empty_row(columns) if options.has_one_header else self._watch.are_usual(columns)):
             return []
         lines.skip(len(texts))
-        return rows
+        return columns
 
-    def _run_of(self, rows: list[list[str]]) -> InputRun:
-        """Return the records of the rows that `_usual_rows` has just taken, as `_record` would."""
-        numbers = range(self._lines.taken - len(rows) + 1, self._lines.taken + 1)
-        objects = [dict(zip(self._names, cells, strict=True)) for cells in rows]
-        values = list(map(msgspec.json.encode, objects))
+    def _columns_of(self, texts: list[str], text: str, *, skips_blanks: bool) -> Columns:
+        """Return the cells of lines that `text` joins, or nothing unless each line is a row of the header's width."""
+        width = len(self._names)
+        separator = self._separator
+        if skips_blanks or (self._has_quotes and '"' in text):
+            try:
+                rows = list(self._reader(texts, skips_blanks=skips_blanks))
+            except csv.Error:
+                return []
+            return list(zip(*rows, strict=True)) if list(map(len, rows)) == [width] * len(texts) else []
+        # Without quotes, the reader would only split the lines, but look at each character for that.
+        ended = text.replace("\r\n", "\n").replace("\r", "\n") if "\r" in text else text
+        cells = ended.removesuffix("\n").replace("\n", f"{separator}\n{separator}").split(separator)
+        cells.append("\n")
+        step = width + 1  # each line's end has become a cell
+        if len(cells) != step * len(texts) or cells[width::step].count("\n") != len(texts):
+            return []
+        return [cells[index::step] for index in range(width)]
+
+    def _run_of(self, columns: Columns) -> InputRun:
+        """Return the records of the rows that `_usual_columns` has just taken, as `_record` would."""
+        values = _encode_lines(list(map(_row_type(tuple(self._names)), *columns))).split(b"\n")[:-1]
+        numbers = range(self._lines.taken - len(values) + 1, self._lines.taken + 1)
         if (key_field := self._options.cells.key_field) is None:
             return InputRun(numbers, None, values)
-        keys = [fields[key_field].encode() for fields in objects]
+        keys = list(map(str.encode, columns[self._names.index(key_field)]))
         if all(keys):
             return InputRun(numbers, keys, values)
         return InputRun.of(list(map(Line, numbers, [key or None for key in keys], values)))
@@ -420,6 +438,16 @@ class CsvReader:
             self._notice_once("index", f"the first column has no name, so its field is {INDEX_NAME}")
             cells = {INDEX_NAME: row.cells[0], **cells}
         return cells
+
+
+@lru_cache(maxsize=1)
+def _row_type(names: tuple[str, ...]) -> Callable[..., object]:
+    """Return what makes an object with these names of a row's cells, for msgspec to encode."""
+    fields = {f"cell_{index}": name for index, name in enumerate(names)}
+    try:
+        return msgspec.defstruct("Cells", list(fields), rename=fields, gc=False)
+    except ValueError:  # a struct is faster, but its names can't have a quote, a backslash or a control character
+        return lambda *cells: dict(zip(names, cells, strict=True))
 
 
 def _listed(names: list[str]) -> str:

@@ -8,6 +8,7 @@ import csv
 import re
 from collections import Counter
 from collections.abc import Sequence
+from itertools import repeat
 from typing import Final, NamedTuple
 
 from cli.records.inputs.line_runs import numbers_text
@@ -22,6 +23,9 @@ The last one is Ctrl-Z, with which old Windows programs end a file.
 _SEPARATING_COMMA: Final = re.compile(r"(?<!\d),(?! )|,(?![\d ])")
 """Matches a comma that is neither between two digits nor before a blank."""
 
+Columns = Sequence[Sequence[str]]
+"""The cells of rows that have the same width, column by column."""
+
 
 class Row(NamedTuple):
     number: int
@@ -35,6 +39,11 @@ def extent(cells: Sequence[str]) -> int:
     while count and not cells[count - 1].strip(BLANKS):
         count -= 1
     return count
+
+
+def has_no_empty_row(columns: Columns) -> bool:
+    has_full_column = any(all(map(str.strip, column, repeat(BLANKS))) for column in columns)
+    return has_full_column or all(map(extent, zip(*columns, strict=True)))
 
 
 def quoted_empty_cells(text: str, cells: Sequence[str], *, skips_blanks: bool) -> list[int]:

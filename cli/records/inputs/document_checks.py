@@ -17,11 +17,14 @@ if TYPE_CHECKING:
 _COUNT: Final = re.compile(rb'"partitions_count": ?(\d+)[,}]')
 _OTHER_SIGNS: Final = (b'"key_schema_id"', b'{"event":"start"', b"\nid: ")
 """Lines with one of these may be refused although they name no other number of partitions."""
-_ID_SIGNS: Final = (
-    re.compile(rb'"base64": ?"A[A-P](?!AAAA[A-D])'),
-    re.compile(rb'\\u0000(?<="\\u0000)(?!(\\u0000){4})'),
-)
-"""How bytes begin that may have a schema id, in base64 and as text: with a zero byte, but not with five."""
+_ID_SIGNS: Final = {
+    b'"base64":': re.compile(rb'"base64": ?"A[A-P](?!AAAA[A-D])'),
+    b"\\u0000": re.compile(rb'\\u0000(?<="\\u0000)(?!(\\u0000){4})'),
+}
+"""How bytes begin that may have a schema id, in base64 and as text: with a zero byte, but not with five.
+
+Each pattern is listed under its beginning, which is faster to search for.
+"""
 _OVERLAP_BYTES: Final = 64
 
 
@@ -49,11 +52,10 @@ class DocumentChecks:
             self._partitions.check(line.number, source_count, is_changed=is_changed)
         return written
 
-    def check_text_key(self, line: Line, source_count: int | None, *, is_export: bool) -> None:
-        """Do as `apply` for a keyed record that has no schema ids, and whose document names none."""
-        if self._partitions is not None and line.partition is not None:
-            is_changed = is_export and self._key_encoder is not None
-            self._partitions.check(line.number, source_count, is_changed=is_changed)
+    def check_plain_key(self, number: int, source_count: int | None, *, is_export: bool) -> None:
+        """Do as `apply` for a record with a key and a partition, but no schema ids in its bytes or its document."""
+        if self._partitions is not None:
+            self._partitions.check(number, source_count, is_changed=is_export and self._key_encoder is not None)
 
     def _converts_key(self, line: Line, document: dict[str, Any]) -> bool:
         """Return whether `--decode` at the export and `--key-schema` here may together give a key other bytes."""
@@ -73,7 +75,8 @@ class DocumentChecks:
             return True
         overlap = b""
         for piece in pieces:
-            if self._may_split_keys(overlap + piece) or self._may_lack_labels(overlap + piece):
+            joined = overlap + piece
+            if self._may_split_keys(joined) or self._may_lack_labels(joined):
                 return True
             overlap = piece[-_OVERLAP_BYTES:]
         return False
@@ -81,9 +84,12 @@ class DocumentChecks:
     def _may_split_keys(self, piece: bytes) -> bool:
         if self._partitions is None:
             return False
-        counts = set(_COUNT.findall(piece))
+        counts = set(_COUNT.findall(piece)) if b'"partitions_count"' in piece else set()
         has_other_count = bool(counts) and counts != {b"%d" % self._partitions.count}
         return has_other_count or any(sign in piece for sign in _OTHER_SIGNS)
 
     def _may_lack_labels(self, piece: bytes) -> bool:
-        return self._labels is not None and b'_schema":' not in piece and any(sign.search(piece) for sign in _ID_SIGNS)
+        if self._labels is None:
+            return False
+        has_id = any(start in piece and sign.search(piece) for start, sign in _ID_SIGNS.items())
+        return has_id and b'_schema":' not in piece

@@ -5,10 +5,10 @@ columns that have had only numbers.
 """
 
 from enum import Enum, auto
-from itertools import chain
+from itertools import chain, repeat
 from typing import Final
 
-from cli.records.inputs.csv_layout import BLANKS, extent
+from cli.records.inputs.csv_layout import BLANKS, Columns, extent, has_no_empty_row
 
 _NUMBER_STARTS: Final = frozenset("0123456789-+.")
 
@@ -36,13 +36,19 @@ class HeaderWatch:
         self._numeric: list[int] | None = None
         """The columns in which every cell so far was empty or began like a number. None before the first row."""
 
-    def are_usual(self, rows: list[list[str]]) -> bool:
-        """Return whether all these rows take the short way of `likeness`. They must be as wide as the header."""
+    def are_usual(self, columns: Columns) -> bool:
+        """Return whether no row in these columns is empty or like a header, if that is quick to see.
+
+        There must be as many columns as the header has.
+        """
+        cells = chain.from_iterable(columns)
+        if self._numeric == []:  # without a column of numbers, only a name of the header is a sign
+            words = map(str.casefold, map(str.strip, cells, repeat(BLANKS)))
+            return self._folded.isdisjoint(words) and has_no_empty_row(columns)
         if not self._numeric or self._numeric[0] >= len(self._names):
             return False
-        column = self._numeric[0]
-        has_numbers = _NUMBER_STARTS.issuperset([cells[column][:1] for cells in rows])
-        return has_numbers and self._named.isdisjoint(chain.from_iterable(rows))
+        has_numbers = _NUMBER_STARTS.issuperset([cell[:1] for cell in columns[self._numeric[0]]])
+        return has_numbers and self._named.isdisjoint(cells)
 
     def likeness(self, cells: list[str], *, has_byte_order_mark: bool) -> Likeness:
         """Judge the next row."""

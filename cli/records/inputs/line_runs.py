@@ -5,9 +5,9 @@ The module is pure.
 
 import math
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import accumulate, groupby, repeat
 from operator import add, itemgetter
 from typing import Any, Final, NamedTuple
@@ -33,6 +33,10 @@ class Line(NamedTuple):
     """The partition that the input names for the record, or None to choose it from the key."""
 
 
+_new_line: Final[Callable[[Iterable[object]], Line]] = partial(tuple.__new__, Line)
+"""Makes a `Line` from its fields like `Line._make`, but faster, because it calls no Python code."""
+
+
 @dataclass(frozen=True)
 class InputRun:
     """A sequence of records that are written together, in the order of the input.
@@ -55,11 +59,19 @@ class InputRun:
     @classmethod
     def compact(cls, lines: Sequence[Line]) -> "InputRun":
         """Return a run of at least one record, in columns if the records are plain. Later steps then take less time."""
-        numbers, keys, values, headers, timestamps_ms, partitions = zip(*lines, strict=True)
-        count = len(lines)
+        numbers, keys, values, *details = zip(*lines, strict=True)
+        return cls.of_columns(numbers, keys, values, details)
+
+    @classmethod
+    def of_columns(
+        cls, numbers: Sequence[int], keys: Sequence[Any], values: Sequence[Any], details: Sequence[Sequence[Any]]
+    ) -> "InputRun":
+        """Do what `compact` does, for a column for each field of `Line`. `details` are those after the value."""
+        headers, timestamps_ms, partitions = details
+        count = len(numbers)
         has_details = any(headers) or timestamps_ms.count(None) < count or partitions.count(None) < count
         if has_details or None in values or 0 < keys.count(None) < count:
-            return cls(numbers, others=lines)
+            return cls(numbers, others=list(map(_new_line, zip(numbers, keys, values, *details, strict=True))))
         return cls(numbers, None if keys[0] is None else keys, values)
 
     @classmethod
@@ -69,13 +81,14 @@ class InputRun:
             return runs[0]
         if any(run.others is not None or (run.keys is None) != (runs[0].keys is None) for run in runs):
             return cls.of([line for run in runs for line in run])
-        numbers = list[int]()
         keys = list[bytes]()
         values = list[bytes]()
         for run in runs:
-            numbers += run.numbers
             keys += run.keys or ()
             values += run.values
+        numbers: Sequence[int] = range(runs[0].numbers[0], runs[-1].numbers[-1] + 1)
+        if len(numbers) != len(values):
+            numbers = [number for run in runs for number in run.numbers]
         return cls(numbers, keys or None, values)
 
     def __len__(self) -> int:

@@ -14,7 +14,7 @@ from operator import itemgetter
 from typing import Final, NamedTuple, Protocol
 
 from cli.records.inputs.file_kinds import PRINTED_RECORD, read_head
-from cli.records.inputs.line_runs import RUN_RECORDS, InputRun, Line, RunScale, RunSplitter
+from cli.records.inputs.line_runs import InputRun, Line, RunScale, RunSplitter
 from cli.records.inputs.text_encoding import advice, not_text
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.access.saved_text import Converter, encoding_of
@@ -26,6 +26,8 @@ LINGER_S: Final = 0.005
 NEWLINE: Final = b"\n"
 BINARY_DELIMITER_BYTES_MIN: Final = 4
 """A delimiter of this length hardly occurs by chance, so the records may be compressed or binary files."""
+_BLOCK_LINES: Final = 500
+"""How many lines are parsed at once. An unusual line makes only its own block slow."""
 
 
 class Parser(Protocol):
@@ -36,6 +38,9 @@ class Parser(Protocol):
 
         Raise Failure, naming the line, if it is invalid.
         """
+
+    def parse_block(self, first_number: int, texts: list[bytes]) -> InputRun | None:
+        """Return the records that `parse` would return for these texts, but faster, or None if one needs `parse`."""
 
     def advice(self, first: bytes, delimiter: bytes, encoding: str | None) -> str | None:
         """Return a hint at an option that the input seems to need, judging by its first text, or else None."""
@@ -70,7 +75,7 @@ class LineFormat(NamedTuple):
             return Line(number, None if key == self.null_marker else key, None if value == self.null_marker else value)
         return Line(number, key, value)
 
-    def parse_plain(self, first_number: int, texts: list[bytes]) -> InputRun | None:
+    def parse_block(self, first_number: int, texts: list[bytes]) -> InputRun | None:
         """Parse many lines at once into a plain run, which is faster than calling `parse` for each line.
 
         Return None if any line needs `parse`, because it has the null marker, lacks the separator or must be skipped.
@@ -204,8 +209,8 @@ def runs(
         texts = source.read()
         if texts and count == 0 and (hint := parser.advice(texts[0], delimiter, encoding)) is not None:
             notice(hint)
-        for start in range(0, len(texts), RUN_RECORDS):
-            for records in _parse(parser, count + start + 1, texts[start : start + RUN_RECORDS]):
+        for start in range(0, len(texts), _BLOCK_LINES):
+            for records in _parse(parser, count + start + 1, texts[start : start + _BLOCK_LINES]):
                 yield from splitter.add(records)
         count += len(texts)
         fault = source.fault
@@ -218,8 +223,8 @@ def runs(
 
 def _parse(parser: Parser, first_number: int, texts: list[bytes]) -> Iterator[InputRun]:
     """Yield the records of the texts. If a text is invalid, yield the records before it and then raise its Failure."""
-    if isinstance(parser, LineFormat) and (plain := parser.parse_plain(first_number, texts)) is not None:
-        yield plain
+    if (block := parser.parse_block(first_number, texts)) is not None:
+        yield block
         return
     lines: list[Line] = []
     try:

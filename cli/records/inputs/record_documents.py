@@ -1,5 +1,7 @@
 """Converts lines of JSON back to records, as `kraft consume --format ndjson`, `kcat -J` or `records:stream` print them.
 
+Usual documents are decoded in blocks. Any other line is parsed by itself, which alone reports errors.
+
 Invariants: a record that any of these has printed comes back byte for byte. A key or value that is JSON keeps its
 spelling.
 """
@@ -8,13 +10,16 @@ import base64
 import binascii
 import json
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
+from operator import attrgetter
+from types import NoneType
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from cli.records.inputs.line_runs import Line
+from cli.records.inputs.key_partitions import SplitKeysFailure
+from cli.records.inputs.line_runs import InputRun, Line
 from cli.records.inputs.record_times import parse_moment, timestamp_of
 from cli.records.inputs.text_encoding import not_text, other_encodings
 from cli.terminal.failure import Failure
@@ -44,20 +49,26 @@ class _TextHeader(Struct, gc=False, forbid_unknown_fields=True):
     value: str | None
 
 
-class _TextDocument(Struct, gc=False, forbid_unknown_fields=True):
-    """The usual document: one of `kraft consume` in which the key, the value and the headers are text or null."""
+class _UsualDocument(Struct, gc=False, forbid_unknown_fields=True, omit_defaults=True):
+    """A document with only the fields of `kraft consume`, no labels of schemas, and text or null in its headers."""
 
-    value: str | None
-    key: str | UnsetType | None = UNSET
-    headers: tuple[_TextHeader, ...] | UnsetType = UNSET
-    timestamp: Annotated[int, Meta(ge=-_TIMESTAMP_MS_MAX, le=_TIMESTAMP_MS_MAX)] | UnsetType = UNSET
-    partition_id: Annotated[int, Meta(ge=0, le=_PARTITION_MAX)] | UnsetType = UNSET
-    topic_name: str | UnsetType = UNSET
-    offset: int | UnsetType = UNSET
-    partitions_count: Annotated[int, Meta(ge=1, le=_PARTITION_MAX)] | UnsetType = UNSET
+    value: Any
+    key: Any = UNSET
+    headers: tuple[_TextHeader, ...] | None = None
+    timestamp: Annotated[int, Meta(ge=-_TIMESTAMP_MS_MAX, le=_TIMESTAMP_MS_MAX)] | None = None
+    partition_id: Annotated[int, Meta(ge=0, le=_PARTITION_MAX)] | None = None
+    topic_name: str | None = None
+    offset: int | None = None
+    partitions_count: Annotated[int, Meta(ge=1, le=_PARTITION_MAX)] | None = None
 
 
-_decode_text_document: Final = msgspec.json.Decoder(_TextDocument).decode
+class _Spellings(Struct, gc=False):
+    value: msgspec.Raw
+    key: msgspec.Raw = msgspec.Raw()
+
+
+_decode_usual: Final = msgspec.json.Decoder(_UsualDocument).decode
+_decode_spellings: Final = msgspec.json.Decoder(_Spellings).decode
 
 
 class DocumentFormat:
@@ -77,14 +88,8 @@ class DocumentFormat:
 
     def parse(self, number: int, text: bytes) -> Line | None:
         """Return the record of one line, or None if the line has none. Raise Failure for an invalid document."""
-        # Only a text with a zero byte can have a schema id.
-        if self._event is None and b"\\u0000" not in text and (document := _text_document(text)) is not None:
-            line = _text_line(number, document)
-            if self.checks is not None and line.key is not None:
-                self.checks.check_text_key(
-                    line, document.partitions_count or None, is_export=document.offset is not UNSET
-                )
-            return line
+        if (run := self._usual_run(number, [text])) is not None:
+            return next(iter(run))
         try:
             errors = "surrogateescape" if _KCAT_LINE.match(text) else "strict"  # kcat prints any bytes as they are
             return self._parse(number, text.decode("utf-8-sig", errors).strip(), errors)
@@ -100,6 +105,36 @@ class DocumentFormat:
             raise Failure(f"line {number} is nested too deeply") from None
         except ValueError as error:
             raise Failure(f"line {number}: {error}") from None
+
+    def parse_block(self, first_number: int, texts: list[bytes]) -> InputRun | None:
+        """Return the records of these lines if all are usual documents that may be written, and otherwise None."""
+        try:
+            return self._usual_run(first_number, texts)
+        except SplitKeysFailure:
+            return None
+
+    def _usual_run(self, first_number: int, texts: list[bytes]) -> InputRun | None:
+        """Return the records of these lines, or None if any line needs `_parse`. Raise SplitKeysFailure."""
+        if self._event is not None or (documents := _usual_documents(texts)) is None:
+            return None
+        keys = _contents("key", [document.key for document in documents], texts)
+        values = _contents("value", [document.value for document in documents], texts)
+        timestamps_ms = [document.timestamp for document in documents]
+        has_seconds = any(timestamps_ms) and any(
+            _is_in_seconds(it.timestamp, it.offset is not None) for it in documents
+        )
+        if keys is None or values is None or has_seconds:
+            return None
+        numbers = range(first_number, first_number + len(texts))
+        partitions = [document.partition_id for document in documents]
+        if self.checks is not None and partitions.count(None) < len(partitions):
+            for number, key, document in zip(numbers, keys, documents, strict=True):
+                if key is not None and document.partition_id is not None:
+                    self.checks.check_plain_key(
+                        number, document.partitions_count, is_export=document.offset is not None
+                    )
+        headers = [_text_headers(document.headers) if document.headers else () for document in documents]
+        return InputRun.of_columns(numbers, keys, values, (headers, timestamps_ms, partitions))
 
     def advice(self, first: bytes, delimiter: bytes, encoding: str | None) -> str | None:  # noqa: ARG002 - a Parser's
         """Return None, because JSON documents never need a hint at another option."""
@@ -153,32 +188,42 @@ def _own_line(number: int, document: dict[str, Any], text: str) -> Line:
     return Line(number, key, value, headers, *_metadata(document, "timestamp", "partition_id"))
 
 
-def _text_document(text: bytes) -> _TextDocument | None:
-    """Parse the usual document, far sooner than `_parse` does. Return None for any other text."""
+def _usual_documents(texts: list[bytes]) -> list[_UsualDocument] | None:
+    """Decode the lines, far sooner than `_parse` does. Return None unless each is a usual document."""
     try:
-        document = _decode_text_document(text)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+        documents = list(map(_decode_usual, texts))
+        decoded = msgspec.json.encode(documents)
+    except (msgspec.DecodeError, ValueError, RecursionError):
         return None
-    # The decoder overlooks a name that is given twice. Such a text is longer than the document, apart from its blanks.
-    size_bytes = len(msgspec.json.encode(document))
-    if size_bytes != len(text) and size_bytes != len(msgspec.json.format(text, indent=-1)):
+    # The decoder overlooks a name that is given twice. The lines then have more quotes than what was decoded, unless
+    # they make up for that by spelling other quotes as numbers.
+    given = b"".join(texts)
+    if given.count(b'"') != decoded.count(b'"'):
         return None
-    if document.offset is UNSET and document.timestamp is not UNSET and document.timestamp in _SECONDS:
-        return None
-    return document
+    # A text with a zero byte can have a schema id.
+    return None if b"\\u00" in given and (b"\\u0022" in given or b"\\u0000" in given) else documents
 
 
-def _text_line(number: int, document: _TextDocument) -> Line:
-    key = document.key
-    value = document.value
-    return Line(
-        number,
-        key.encode() if isinstance(key, str) else None,
-        None if value is None else value.encode(),
-        tuple((it.name, _encode(it.name, it.value)) for it in document.headers) if document.headers else (),
-        None if document.timestamp is UNSET else document.timestamp,
-        None if document.partition_id is UNSET else document.partition_id,
-    )
+def _contents(name: str, found: list[Any], texts: list[bytes]) -> Sequence[bytes | None] | None:
+    """Return the bytes of the keys or values that were `found` in these lines, or None if one is encoded."""
+    kinds = set(map(type, found))
+    if kinds == {str}:
+        return list(map(str.encode, found))
+    if kinds <= {str, NoneType, UnsetType}:
+        return [content.encode() if isinstance(content, str) else None for content in found]
+    if any(_is_typed(content) or _is_base64(content) for content in found):
+        return None
+    contents: list[bytes | None] = []
+    for content, spelling in zip(found, map(attrgetter(name), map(_decode_spellings, texts)), strict=True):
+        if isinstance(content, str):
+            contents.append(content.encode())
+        else:
+            contents.append(None if content is None or content is UNSET else bytes(spelling))
+    return contents
+
+
+def _text_headers(headers: Sequence[_TextHeader]) -> tuple[tuple[str, bytes | None], ...]:
+    return tuple([(header.name, None if header.value is None else header.value.encode()) for header in headers])
 
 
 def unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -201,7 +246,13 @@ def _is_notice(document: dict[str, Any]) -> bool:
 
 
 def _is_typed(content: Any) -> bool:
-    return isinstance(content, dict) and content.keys() - {"size"} == {"type", "data"} and content["type"] in _TYPES
+    if not isinstance(content, dict) or "data" not in content:
+        return False
+    return content.keys() - {"size"} == {"type", "data"} and content["type"] in _TYPES
+
+
+def _is_base64(content: Any) -> bool:
+    return isinstance(content, dict) and len(content) == 1 and "base64" in content
 
 
 def _check_fields(document: dict[str, Any], known: Collection[str]) -> None:
@@ -228,7 +279,7 @@ def _own_content(name: str, content: Any, document_text: str | None) -> bytes | 
     """
     if content is None or isinstance(content, str):
         return _encode(name, content)
-    if isinstance(content, dict) and content.keys() == {"base64"}:
+    if _is_base64(content):
         return _from_base64(name, content["base64"])
     if document_text is None:
         raise ValueError(f'{name} must be text, null or {{"base64":"..."}}')
@@ -313,10 +364,17 @@ def _metadata(document: dict[str, Any], timestamp: str, partition: str) -> tuple
         return timestamp_of(parse_moment(given)), number
     if given is not None and not (type(given) is int and abs(given) <= _TIMESTAMP_MS_MAX):
         raise ValueError(f"{timestamp} must be a whole number of milliseconds, or a time such as 2025-01-31T08:00:00Z")
-    # A document with an offset is the export of a record that has this timestamp, and its copy must be exact.
-    if given is not None and given in _SECONDS and "offset" not in document:
+    if _is_in_seconds(given, "offset" in document):
         raise ValueError(
             f"{timestamp} {given} looks like seconds, but counts milliseconds, and would be a time in early 1970: "
             f"write {given}000, or a time in ISO 8601"
         )
     return given, number
+
+
+def _is_in_seconds(timestamp: int | None, has_offset: bool) -> bool:  # noqa: FBT001 - a keyword slows down each line
+    """Return whether a document's timestamp seems to count seconds by mistake.
+
+    A document with an offset is the export of a record that has this timestamp, and its copy must be exact.
+    """
+    return not has_offset and timestamp is not None and timestamp in _SECONDS

@@ -163,8 +163,11 @@ class Resumption:
     def _from_start(self, runs: Iterator[InputRun]) -> Iterator[InputRun]:
         first = self._start.first
         for run in filter(None, runs):
+            if run.numbers[0] >= first:
+                yield run
+                continue
             self._digest = self._digest.after(run, ResumePoint(first))
-            if rest := run if run.numbers[0] >= first else _from_line(run, first):
+            if rest := _from_line(run, first):
                 yield rest
 
     def digest_of(self, point: ResumePoint) -> InputDigest | None:

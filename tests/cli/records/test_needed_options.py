@@ -60,8 +60,7 @@ class Site:
 @pytest.fixture
 def site(away, kraft_cluster, kraft_client, capfd, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(away))
-    for module in ("line_runs", "line_source"):
-        monkeypatch.setattr(f"cli.records.inputs.{module}.RUN_RECORDS", 10)
+    monkeypatch.setattr("cli.records.inputs.line_runs.RUN_RECORDS", 10)
     return Site(kraft_cluster, kraft_client, capfd, monkeypatch)
 
 

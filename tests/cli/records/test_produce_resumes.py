@@ -12,7 +12,7 @@ import threading
 import msgspec
 import pytest
 
-from cli.records.inputs import line_runs, line_source
+from cli.records.inputs import line_runs
 from cli.records.inputs.line_runs import numbers_text
 from cli.records.producing.resumption import ResumePoint
 from tests.waiting import wait_until
@@ -113,8 +113,7 @@ def test_an_import_that_is_stopped_at_random_rows_resumes_exactly(
     kraft, cluster, monkeypatch, kind, has_keys, round_number
 ):
     chance = random.Random(f"{SEED} {kind} {has_keys} {round_number}")
-    for module in (line_runs, line_source):
-        monkeypatch.setattr(module, "RUN_RECORDS", 40)
+    monkeypatch.setattr(line_runs, "RUN_RECORDS", 40)
     # For a far cluster, the runs grow to several batches for each partition.
     monkeypatch.setattr("kraft_log.core.requests.requester._LOOPBACK_PREFIXES", ())
     monkeypatch.setattr("kraft_log.core.requests.requester.FAR_S", 1000 if round_number == 2 else 0)
@@ -226,8 +225,7 @@ def test_a_resume_file_allows_repairs_but_no_change_of_any_written_row(kraft, cl
     for refused in (5, 7):
         assert "too large" in produce(rows).err
         rows[refused] = refused, "repaired", "tea"
-        for module in (line_runs, line_source):  # the written rows are now in several runs
-            monkeypatch.setattr(module, "RUN_RECORDS", 3)
+        monkeypatch.setattr(line_runs, "RUN_RECORDS", 3)  # the written rows are now in several runs
         for n in (int(json.loads(value)["id"]) for value in cluster.values("a")[::2]):
             assert "the input has changed" in produce([*rows[:n], (99, *rows[n][1:]), *rows[n + 1 :]]).err
     assert produce(rows).code == 0

@@ -66,8 +66,7 @@ def load(kraft, kraft_cluster, kraft_client, monkeypatch):
 
     monkeypatch.setattr(Requester, "_send", send_with_fate)
     monkeypatch.setattr("cli.records.producing.resume_file.SETTLING_S", 0)
-    for module in ("line_runs", "line_source"):
-        monkeypatch.setattr(f"cli.records.inputs.{module}.RUN_RECORDS", 40)
+    monkeypatch.setattr("cli.records.inputs.line_runs.RUN_RECORDS", 40)
     return load
 
 

@@ -39,7 +39,7 @@ def test_runs_and_failures_are_those_of_reading_line_by_line(tmp_path, monkeypat
     for _ in range(300):
         records_max, bytes_max = chance.choice([1, 3, 10, 100]), chance.choice([1, 20, 100, 10_000])
         monkeypatch.setattr("cli.records.inputs.line_source.READ_BYTES", chance.choice([7, 50, 10_000]))
-        monkeypatch.setattr("cli.records.inputs.line_source.RUN_RECORDS", records_max)
+        monkeypatch.setattr("cli.records.inputs.line_source._BLOCK_LINES", records_max)
         monkeypatch.setattr("cli.records.inputs.line_runs.RUN_RECORDS", records_max)
         monkeypatch.setattr("cli.records.inputs.line_runs.RUN_BYTES", bytes_max)
         key, separator = chance.choice([(None, None), (b"", None), (b"k", None), (None, b":"), (None, b"::")])
