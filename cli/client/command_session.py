@@ -6,18 +6,17 @@ through them as its cause.
 
 import contextlib
 from collections.abc import Coroutine, Iterator
-from typing import TYPE_CHECKING, Any, Unpack
+from typing import Any, Unpack
 
 from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure, OutputClosed
 from kraft_log.core.links.quota_queue import QuotaQueue
 from kraft_log.core.protocol.calls import Answer, Call, Options, T
 from kraft_log.core.protocol.retries import WRITE_ATTEMPT_S
+from kraft_log.core.requests.requester import EarlyAttempt
 from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
+from kraft_log.core.runtimes.runtime import Background, Runtime
 from kraft_log.errors import KraftError, Refused
-
-if TYPE_CHECKING:
-    from kraft_log.core.runtimes.runtime import Runtime
 
 
 class CommandSession:
@@ -49,10 +48,49 @@ class CommandSession:
         self,
         call: Call[Any],
         leader_of: tuple[str, int] | None = None,  # noqa: ARG002 - a command stays with its server, which forwards
+        early: EarlyAttempt[Any] | None = None,
         **options: Unpack[Options],
     ) -> Answer:
+        if early is not None and (answer := await early.sent.receive(self.timeout_s)) is not None:
+            return answer
         with _as_client_errors():
             return self._client.request(call, **options)
+
+    async def send_early(
+        self,
+        call: Call[Any],
+        leader_of: tuple[str, int] | None = None,  # noqa: ARG002 - as in `request`
+        *,
+        may_connect: bool = False,  # noqa: ARG002 - nobody waits while the request's thread connects
+    ) -> EarlyAttempt[Any]:
+        client = self._client
+        return EarlyAttempt(call, client.server, client.cluster.identity, _ThreadedRead(client, call))
+
+    def change_node(self) -> None:
+        self._client.next_server()
+
+
+class _ThreadedRead:
+    """A `SentRequest` with a thread of its own, so that many of them connect and download side by side."""
+
+    def __init__(self, client: HttpClient, call: Call[Any]) -> None:
+        self._is_cancelled = False
+        self._work = Background(client.runtime, self._read(client, call))
+
+    async def _read(self, client: HttpClient, call: Call[Any]) -> Answer | None:
+        try:
+            return client.request(call, retry=False, patient=True, _is_given_up=lambda: self._is_cancelled)
+        except Failure:
+            return None
+
+    async def let_leave(self) -> None:
+        """Do nothing, because the thread has the request."""
+
+    async def receive(self, timeout_s: float) -> Answer | None:  # noqa: ARG002 - the request has the client's timeout
+        return await self._work.result()
+
+    def cancel(self) -> None:
+        self._is_cancelled = True
 
 
 @contextlib.contextmanager

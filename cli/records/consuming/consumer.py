@@ -1,7 +1,4 @@
-"""Reads a range of offsets from a topic's partitions, with one long poll for all of them.
-
-A partition with a backlog is fetched by itself instead, so that several fetches can be on their way from a far cluster.
-If such a fetch fails, the error is ignored, because the next poll meets and reports it.
+"""Reads a range of `-o` from a topic with the client's `Pager`, and decides what to do about records that are missing.
 
 Invariants: only records within the range are returned. A position moves only past records that were returned, or past
 records that the cluster has deleted or lost, which is reported. The consumer does not store its positions.
@@ -12,57 +9,36 @@ partitions whose range has no end also reads the partitions that are added later
 from __future__ import annotations
 
 import time
-from bisect import bisect_left
-from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
-from cli.client.concurrent_requests import ConcurrentRequests, ask_each
-from cli.client.http_client import HttpClient, NoAnswer, RequestFailure
+from cli.client.command_session import CommandSession, failure_of
+from cli.client.concurrent_requests import ask_each
 from cli.records.consuming.point_offsets import PointOffsets
 from cli.records.consuming.skipped_records import SkippedRecords
 from cli.records.outputs.record_format import ConsumedRecords, parse_records
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.offsets import START, Span
-from kraft_log.core.consuming.bookmark import LOSS_MARK, Bookmark
-from kraft_log.core.consuming.columns import COLUMNS, PartitionColumns, partition_in, partitions_in
-from kraft_log.core.consuming.read_positions import MAY_BE_RECREATED, NO_END, TOPIC_ID, ReadPositions
+from kraft_log.core.consuming.bookmark import Bookmark
+from kraft_log.core.consuming.pager import AT_ONCE_MAX, Pager, Part
+from kraft_log.core.consuming.read_positions import NO_END, ReadPositions
 from kraft_log.core.consuming.time_spans import TimeSpans
-from kraft_log.core.links.sizes import TransferSize
-from kraft_log.core.protocol.error_codes import DAMAGED, OTHER_HISTORY
-from kraft_log.core.requests.session import CALLS
+from kraft_log.core.protocol.error_codes import DAMAGED, OFFSET_OUT_OF_RANGE, OTHER_HISTORY
+from kraft_log.core.runtimes.blocking_runtime import run
+from kraft_log.errors import KraftError
 
 if TYPE_CHECKING:
-    from cli.records.consuming.decoded_records import DecodedRecords
-    from kraft_log.api_types import (
-        ConsumeRequest,
-        Error,
-        PartitionData,
-        TimeSpanData,
-    )
-    from kraft_log.core.protocol.calls import Answer
+    from collections.abc import Iterator, Mapping
 
-POLL_RECORDS: Final = 20_000
-POLL_BYTES: Final = 2 << 20
-BACKLOG_RECORDS_MIN: Final = 250
-"""A partition with this many unread records has a backlog."""
-BACKLOGS_RECORDS_MIN: Final = 10_000
-"""Backlogs are fetched by themselves only once they add up to this many records. One poll can carry fewer."""
-BACKLOG_BYTES: Final = 1 << 20
-FAR_BACKLOG_BYTES: Final = 2 << 20
-"""The largest fetch from a far cluster. It is the most that a node returns of one partition."""
-FAR_FETCHES_MAX: Final = 16
-ATTEMPT_S: Final = 5.0
-"""How long the client waits beyond a long poll's own timeout before it tries the next node."""
+    from cli.records.consuming.reading import Reading
+    from kraft_log.api_types import Error, PartitionData
+
 AHEAD_TIMEOUT_S: Final = 10.0
 COUNT_AGE_S: Final = 2.0
 """After this time, the consumer asks again how many partitions the topic has, between two polls."""
-OUT_OF_RANGE: Final = 416
-SERVER_ERROR: Final = 500
 READ_COMMITTED: Final = "read_committed"
 ISOLATIONS: Final = (READ_COMMITTED, "read_uncommitted")
-Notice = Callable[[str], None]
 
 
 class RecreatedFailure(Failure):
@@ -70,10 +46,6 @@ class RecreatedFailure(Failure):
 
     def __init__(self, topic: str) -> None:
         super().__init__(f"topic {topic} was deleted and recreated before all records of the range were read")
-
-
-class _LogLossError(Exception):
-    """A response shows a log loss that is new to the consumer. The exception's argument is the topic's loss mark."""
 
 
 class Extent(NamedTuple):
@@ -97,18 +69,9 @@ class TopicConsumer:
     """Reads one topic without a group."""
 
     def __init__(
-        self,
-        client: HttpClient,
-        topic: str,
-        span: Span,
-        partitions: Collection[int] | None,
-        *,
-        waits: bool,
-        isolation: str = READ_COMMITTED,
-        decoded: DecodedRecords | None = None,
-        resumed: Mapping[int, int] | None = None,
+        self, reading: Reading, topic: str, span: Span, *, waits: bool, resumed: Mapping[int, int] | None = None
     ) -> None:
-        """Look up where `span` begins and ends in each partition. `partitions` None means all partitions.
+        """Look up where `span` begins and ends in each partition that `reading` has chosen.
 
         With `waits`, the consumer waits for future records up to the span's end. Otherwise the span's end is capped at
         the records that exist. A caller that stores its positions passes them as `resumed`, even if it has none yet.
@@ -116,52 +79,48 @@ class TopicConsumer:
         """
         self.topic = topic
         self.skipped = SkippedRecords()
-        self._client = client
-        self._api = client.api
-        self._partitions = partitions
+        self._reading = reading
+        self._api = reading.client.api
         self._waits = waits
-        self._isolation: Literal["read_uncommitted"] | None = (
-            None if isolation == READ_COMMITTED else "read_uncommitted"
-        )
-        self._format: Literal["schema"] | None = None if decoded is None else "schema"
-        self._parse = parse_records if decoded is None else decoded.parse
+        is_committed = reading.isolation == READ_COMMITTED
+        self._isolation: Literal["read_uncommitted"] | None = None if is_committed else "read_uncommitted"
         self._resumed = resumed
-        self._fetches = ConcurrentRequests(client, first=1, most=FAR_FETCHES_MAX)
-        self._fetch_size = TransferSize(least=BACKLOG_BYTES // 4, first=BACKLOG_BYTES, most=FAR_BACKLOG_BYTES)
         self._begin(span)
         # A wrong address has failed by now. One that has worked is worth waiting for, because a proxy may restart (P1).
-        self._api = client.api.using(patient=True)
+        self._api = reading.client.api.using(patient=True)
 
     def _begin(self, span: Span) -> None:
         """Set all the state that belongs to the topic's present id."""
         topic = self.topic
-        partitions = self._partitions
+        partitions = self._reading.partitions
         self._span = span
         self._positions = ReadPositions(_time_spans(topic, span))
         self._positions.topic_id = self._api.get_topic(topic).get("topic_id")
         self._bookmark = Bookmark()
         self._bookmark.offsets = self._positions.offsets
+        self._pager = Pager(
+            CommandSession(self._reading.client),
+            topic,
+            self._positions,
+            self._bookmark,
+            schema=self._reading.decoded is not None,
+            isolation=self._isolation,
+            on_outage=lambda partition, why: self._tell(partition, f"{why}; retrying"),
+        )
         self.outside: dict[int, str] = {}  # partitions without records in the span, and why
         self.extents: dict[int, Extent] = {}  # for each partition whose leader has reported its offsets
         self._has_read: set[int] = set()  # partitions that have returned records
         self._ahead_since_s: dict[int, float] = {}
-        self._readable_ends: dict[int, int] = {}  # as the last answer had them; none after a failed fetch
-        self._fetches_backlogs = False
         listed = self._list_partitions()
         self._first_count = self._partitions_count = len(listed)
         self._count_due_s = time.monotonic() + COUNT_AGE_S
         wrong = [partition for partition in partitions or () if partition not in listed]
         if wrong:
-            raise Failure(
-                f"topic {topic} has no partition {wrong[0]}: it has 0 to {len(listed) - 1}", ExitCode.NOT_FOUND
-            )
+            problem = f"topic {topic} has no partition {wrong[0]}: it has 0 to {len(listed) - 1}"
+            raise Failure(problem, ExitCode.NOT_FOUND)
         # The partitions whose first position is not known yet.
         self._without_position = set(listed if partitions is None else partitions)
         self._set_positions(listed)
-
-    @property
-    def topic_id(self) -> str | None:
-        return self._positions.topic_id
 
     @property
     def partitions(self) -> list[int]:
@@ -197,103 +156,67 @@ class TopicConsumer:
         """Whether all partitions were read to their end."""
         return self._positions.is_finished and not self._without_position
 
-    def pull(
-        self, *, wait_ms: int, max_records: int | None, notice: Notice, only: int | None = None
-    ) -> Iterator[ConsumedRecords]:
+    def pull(self, *, wait_ms: int, max_records: int | None, only: int | None = None) -> Iterator[ConsumedRecords]:
         """Yield the next records of all partitions or of `only`, waiting up to `wait_ms` for the first record.
 
         `max_records` is the most records that the caller wants. It is only a hint, so the caller may get more. If
         the topic was recreated, a consumer without an end starts again, and any other raises Failure.
         """
         try:
-            yield from self._pull(wait_ms, max_records, notice, only)
+            yield from self._pull(wait_ms, max_records, only)
         except RecreatedFailure:
             if self._span.until is not None:
                 raise
-            notice(f"kraft: topic {self.topic} was deleted and recreated; reading the new topic from its start")
+            recreated = f"topic {self.topic} was deleted and recreated"
+            self._reading.notice(f"kraft: {recreated}; reading the new topic from its start")
             self._begin(Span(START))
-        except _LogLossError as loss:
-            self._check_positions(loss.args[0], notice)
 
-    def _check_answer(self, answer: Answer) -> None:
-        self._check_topic_id(answer.headers.get(TOPIC_ID))
-        if (loss_mark := int(answer.headers.get(LOSS_MARK, 0))) > self._bookmark.loss_mark:
-            raise _LogLossError(loss_mark)
+    def find_extents(self) -> None:
+        """Ask again for the offsets of the partitions that have no extent."""
+        self.check_topic_id(self._api.get_topic(self.topic).get("topic_id"))
+        self._set_positions(self._list_partitions(), notes_outages=True)
 
-    def _check_positions(self, loss_mark: int, notice: Notice) -> None:
-        """Have a node check the positions. One that lies beyond a loss moves back, unless the range has an end."""
-        call = CALLS.check_position(self.topic, self._bookmark.check_request(loss_mark))
-        try:
-            self._bookmark.on_checked(self._client.ask(call._replace(is_write=False), patient=True))
-        except RequestFailure as failure:
-            if failure.error_code != OTHER_HISTORY:
-                raise
-            partition = failure.document["partition_id"]
-            first_lost = failure.document["next_offset"]
-            loss = f"{self.topic} partition {partition} has lost its records from offset {first_lost} on"
-            if self._span.until is not None:
-                raise Failure(f"{loss} while it was read: run this again") from None
-            notice(f"kraft: {loss}, and new records get these offsets; continuing at {first_lost}")
-            start = self._positions.wanted[partition].start
-            has_begun = self._positions.offsets[partition] >= start
-            self._positions.begin(partition, first_lost, range(first_lost if has_begun else start, NO_END))
-
-    def _check_topic_id(self, topic_id: str | None) -> None:
+    def check_topic_id(self, topic_id: str | None) -> None:
+        """Raise RecreatedFailure if the positions belong to a topic with another id."""
         if not self._positions.is_of_topic(topic_id):
             raise RecreatedFailure(self.topic)
 
-    def find_extents(self, notice: Notice) -> None:
-        """Ask again for the offsets of the partitions that have no extent."""
-        self._check_topic_id(self._api.get_topic(self.topic).get("topic_id"))
-        self._set_positions(self._list_partitions(), notice)
-
-    def _pull(
-        self, wait_ms: int, max_records: int | None, notice: Notice, only: int | None
-    ) -> Iterator[ConsumedRecords]:
-        if _chosen(self._without_position, only):
-            self.find_extents(notice)
-        if self._partitions is None and self._span.until is None and time.monotonic() >= self._count_due_s:
+    def _pull(self, wait_ms: int, max_records: int | None, only: int | None) -> Iterator[ConsumedRecords]:
+        if self._without_position and (only is None or only in self._without_position):
+            self.find_extents()
+        if self._reading.partitions is None and self._span.until is None and time.monotonic() >= self._count_due_s:
             self._add_new_partitions()
-        if self._positions.spans is not None:
-            self._find_spans(self._positions.spans, notice, only)
-        offsets = self._positions.offsets
-        has_moved = set[int]()
-        behind = self._with_backlog(max_records, only)
-        for partition, answer in zip(behind, self._fetches.map(self._fetch_backlog, behind), strict=True):
-            position = offsets[partition]
-            yield from filter(None, self._take_backlog(partition, answer))
-            if offsets.get(partition) == position:
-                # The partition's leader may be gone. Leave the rest to the poll, which waits for all partitions of that
-                # leader at once instead of one after another.
-                break
-            has_moved.add(partition)
-        if others := [partition for partition in _chosen(offsets, only) if partition not in has_moved]:
-            yield from filter(None, self._poll(others, None if has_moved else wait_ms, max_records, notice))
-
-    def _find_spans(self, spans: TimeSpans, notice: Notice, only: int | None) -> None:
-        """Move each partition that has finished a span to its next one. A failure is retried at the next pull."""
-
-        def find(partition: int) -> TimeSpanData | RequestFailure:
+        behind = self._positions.behind
+        # A backlog is read for a round of pages. Nothing is asked for beyond it, because other topics may come next.
+        for later_count in reversed(range(max(AT_ONCE_MAX, len(behind)))):
             try:
-                span: TimeSpanData = self._client.request(spans.call(partition), patient=True).document()
-            except RequestFailure as failure:
-                return failure
-            return span
+                parts = run(self._pager.next_page(wait_ms, max_records, only))
+            except KraftError as error:
+                self._on_error(error, only)
+                return
+            if max_records is not None:
+                max_records -= sum(len(part.columns) for part in parts)
+            has_more = bool(behind) if only is None else only in behind
+            continues = has_more and (max_records is None or max_records > 0)
+            if continues:
+                run(self._pager.ask_ahead(later_count, max_records, only))
+            yield from filter(None, map(self._records_of, parts))
+            if not continues:
+                return
 
-        due = _chosen(spans.due, only)
-        for partition, found in zip(due, ask_each(self._client, find, due), strict=True):
-            if isinstance(found, RequestFailure):
-                if found.status < SERVER_ERROR:
-                    raise found
-                self._mark_unreadable(partition, found.message, notice)
-            else:
-                self._positions.take_span(partition, found)
+    def _records_of(self, part: Part) -> ConsumedRecords:
+        self._ahead_since_s.pop(part.partition, None)
+        if part.columns:
+            self._has_read.add(part.partition)
+        parse = parse_records if self._reading.decoded is None else self._reading.decoded.parse
+        records = replace(parse(self.topic, part.partition, part.columns), partitions_count=self._partitions_count)
+        return records if part.are_wanted is None else records.select(part.are_wanted)
 
     def _add_new_partitions(self) -> None:
         """Start to read the partitions that were added to the topic. If the request fails, the poll reports why."""
         try:
-            topic = self._api.using(retry=False, attempt_s=ATTEMPT_S).get_topic(self.topic)
-            self._check_topic_id(topic.get("topic_id"))
+            topic = self._api.using(retry=False).get_topic(self.topic)
+            self.check_topic_id(topic.get("topic_id"))
             if added := range(self._partitions_count, topic["partitions_count"]):
                 self._partitions_count = added.stop
                 self._without_position.update(added)
@@ -304,127 +227,10 @@ class TopicConsumer:
             pass
         self._count_due_s = time.monotonic() + COUNT_AGE_S
 
-    def _with_backlog(self, max_records: int | None, only: int | None) -> list[int]:
-        """Return the partitions that have so many unread records that each gets a request of its own."""
-        backlogs: dict[int, int] = {}
-        for partition in _chosen(self._positions.offsets, only):
-            position = self._positions.offsets[partition]
-            readable_count = self._readable_ends.get(partition, position) - position
-            unread = min(readable_count, self._positions.left_count(partition), max_records or readable_count)
-            if unread >= BACKLOG_RECORDS_MIN and partition not in self._positions.outages:
-                backlogs[partition] = unread
-        total = sum(backlogs.values())
-        # One partition does not show how much all of them have, and to ask them all each time would be quadratic.
-        self._fetches_backlogs |= only is not None or min(total, max_records or total) >= BACKLOGS_RECORDS_MIN
-        return list(backlogs) if self._fetches_backlogs else []
-
-    def _fetch_backlog(self, partition: int) -> Answer | None:
-        """Fetch one partition's next records, in any thread. Leave refusals to the next poll."""
-        call = CALLS.fetch_records(
-            self.topic,
-            partition,
-            offset=str(self._positions.offsets[partition]),
-            max_bytes=self._fetch_size.bytes if self._client.is_far else BACKLOG_BYTES,
-            format=self._format,
-            isolation=self._isolation,
-        )
-        try:
-            call = call._replace(accept=COLUMNS)
-            return self._client.request(call, retry=False, patient=True, attempt_s=ATTEMPT_S)
-        except (RequestFailure, NoAnswer):
-            return None
-
-    def _take_backlog(self, partition: int, answer: Answer | None) -> Iterator[ConsumedRecords]:
-        """Yield the records that `_fetch_backlog` has got, and move the partition's position."""
-        # Only a successful answer sets the end again. So after a failure the partition has no backlog, and is polled.
-        del self._readable_ends[partition]
-        if answer is None:
-            return
-        self._check_answer(answer)
-        self._fetch_size.note(len(answer.body), answer.download_s)
-        part = partition_in(answer)
-        self._note_end(partition, part.high_watermark, part.last_stable_offset)
-        yield self._take(self._parse(self.topic, partition, part.records), part.next_offset)
-
-    def _note_end(self, partition: int, high_watermark: int, last_stable_offset: int) -> None:
-        """Remember up to which offset the partition can be read at the consumer's isolation level."""
-        self._readable_ends[partition] = last_stable_offset if self._isolation is None else high_watermark
-
     def _list_partitions(self) -> dict[int, PartitionData]:
         return {entry["partition_id"]: entry for entry in self._api.list_partitions(self.topic)["data"]}
 
-    def _handle_refusal(self, failure: RequestFailure, partitions: list[int], notice: Notice, *, retry: bool) -> bool:
-        """Skip the records or the partition for which a poll was refused. Return False if it had another reason."""
-        if failure.error_code in MAY_BE_RECREATED:
-            self._check_topic_id(self._api.get_topic(self.topic).get("topic_id"))
-        if failure.error_code == DAMAGED and "partition_id" in failure.document:
-            self._skip_damaged(failure.document, notice)
-        elif failure.status == OUT_OF_RANGE:
-            self._skip_deleted(partitions, notice)
-        elif not retry and failure.status >= SERVER_ERROR and "partition_id" in failure.document:
-            self._mark_unreadable(failure.document["partition_id"], failure.message, notice)
-        else:
-            return False
-        return True
-
-    def _poll(
-        self, partitions: list[int], wait_ms: int | None, max_records: int | None, notice: Notice
-    ) -> list[ConsumedRecords]:
-        """Read the partitions with one request, and return their records.
-
-        `wait_ms` is None if other partitions have a backlog. The request then neither waits nor is retried, so that it
-        does not delay them.
-        """
-        offsets = self._positions.offsets
-        request: ConsumeRequest = {
-            "offsets": [{"partition_id": partition, "offset": offsets[partition]} for partition in partitions],
-            "max_poll_records": min(POLL_RECORDS, max_records or POLL_RECORDS),
-            "fetch_max_bytes": self._fetch_size.bytes if self._client.is_far else POLL_BYTES,
-        }
-        retry = wait_ms is not None
-        call = CALLS.consume_records(
-            self.topic,
-            "-",
-            request,
-            timeout=wait_ms or 0,
-            format=self._format,
-            isolation=self._isolation,
-        )._replace(accept=COLUMNS)
-        try:
-            answer = self._client.request(call, retry=retry, patient=True, attempt_s=ATTEMPT_S)
-        except (RequestFailure, NoAnswer) as failure:
-            is_handled = isinstance(failure, RequestFailure) and self._handle_refusal(
-                failure, partitions, notice, retry=retry
-            )
-            if retry and not is_handled:
-                raise
-            return []
-        self._check_answer(answer)
-        self._fetch_size.note(len(answer.body), answer.download_s)
-        pulled: list[ConsumedRecords] = []
-        for part in partitions_in(answer):
-            if part.error_code is None:
-                pulled.append(self._take(self._parse(self.topic, part.partition_id, part.records), part.next_offset))
-                self._note_end(part.partition_id, part.high_watermark, part.last_stable_offset)
-            elif part.error_code == DAMAGED:
-                self._skip_damaged(_error_of(part), notice)
-            else:
-                self._mark_unreadable(part.partition_id, part.message, notice)
-        return pulled
-
-    def _take(self, records: ConsumedRecords, next_offset: int) -> ConsumedRecords:
-        """Advance the partition's position to `next_offset`, and return the new records that lie in the range."""
-        partition = records.partition
-        offsets = records.offsets
-        wanted = self._positions.advance(partition, next_offset)
-        self._ahead_since_s.pop(partition, None)
-        self._has_read.update([partition] if records else [])
-        records = records[bisect_left(offsets, wanted.start) : bisect_left(offsets, wanted.stop)]
-        records = replace(records, partitions_count=self._partitions_count)
-        spans = self._positions.spans
-        return records if spans is None else records.within(spans.times)
-
-    def _set_positions(self, listed: Mapping[int, PartitionData], notice: Notice | None = None) -> None:
+    def _set_positions(self, listed: Mapping[int, PartitionData], *, notes_outages: bool = False) -> None:
         """Set the first position of each partition whose leader has reported its offsets."""
         readable: dict[int, tuple[int, int]] = {}
         # A node that the command has just switched to may not list an added partition yet.
@@ -435,13 +241,12 @@ class TopicConsumer:
             if self._isolation is None:
                 latest = entry.get("last_stable_offset", latest)
             if earliest is None or latest is None:
-                if notice is not None:  # at the first attempt the leader may just be busy
-                    self._mark_unreadable(partition, _why_without_offsets(entry), notice)
+                if notes_outages:  # at the first attempt the leader may just be busy
+                    self._pager.note_outage(partition, _why_without_offsets(entry))
                 continue
             readable[partition] = int(earliest), int(latest)
         for (partition, bounds), (start, end) in zip(readable.items(), self._ranges(listed, readable), strict=True):
             entry = listed[partition]
-            self._readable_ends[partition] = bounds[1]
             if start > max(entry["log_end_offset"] or 0, bounds[1]):  # a new leader may still raise its high watermark
                 self.outside[partition] = f"{self.topic}-{partition} ends at {bounds[1]}, before offset {start}"
             if end is not None and end < start:
@@ -449,7 +254,7 @@ class TopicConsumer:
             wanted = range(max(bounds[0], start), self._last_end(end, bounds[1]))
             # If `start` is deleted, the first poll is refused, and `_skip_deleted` tells the user.
             position = min(start, bounds[1])
-            self._positions.begin(partition, position, wanted)
+            self._positions.begin(partition, position, wanted, bounds[1])
             self._bookmark.note_epoch(partition, entry["leader_epoch"])
             self.extents[partition] = Extent(
                 start=position,
@@ -483,23 +288,40 @@ class TopicConsumer:
             return first, None if until is None else points.offset_of(until, *known)
 
         may_ask = any(point.kind == "timestamp" or point.value < 0 for point in (start, until or start))
-        return ask_each(self._client, find, bounds) if may_ask else map(find, bounds)
+        return ask_each(self._reading.client, find, bounds) if may_ask else map(find, bounds)
 
-    def _mark_unreadable(self, partition: int, reason: str, notice: Notice) -> None:
-        if partition not in self._positions.outages:
-            notice(f"kraft: {self.topic} partition {partition}: {reason}; retrying")
-        if self._positions.note_outage(partition, reason, time.monotonic()):
-            self._client.next_server()
+    def _on_error(self, error: KraftError, only: int | None) -> None:
+        """Move past the records that the pager can't read, and tell the user. Raise Failure for any other error."""
+        if self._pager.is_recreated:
+            raise RecreatedFailure(self.topic) from None
+        if error.code == DAMAGED and "partition_id" in error.details:
+            self._skip_damaged(error.details)
+        elif error.code == OFFSET_OUT_OF_RANGE:
+            self._skip_deleted(dict(self._positions.offsets_of(only)))
+        elif error.code == OTHER_HISTORY:
+            self._move_before_loss(error.details["partition_id"], error.details["next_offset"])
+        else:
+            raise failure_of(error) from None
 
-    def _skip_damaged(self, part: Error, notice: Notice) -> None:
-        partition = part["partition_id"]
-        next_offset = part["next_offset"]
+    def _move_before_loss(self, partition: int, first_lost: int) -> None:
+        """Move a position that lies beyond a log loss back, unless the range has an end."""
+        loss = f"{self.topic} partition {partition} has lost its records from offset {first_lost} on"
+        if self._span.until is not None:
+            raise Failure(f"{loss} while it was read: run this again") from None
+        self._reading.notice(f"kraft: {loss}, and new records get these offsets; continuing at {first_lost}")
+        start = self._positions.wanted[partition].start
+        has_begun = self._positions.offsets[partition] >= start
+        self._positions.begin(partition, first_lost, range(first_lost if has_begun else start, NO_END))
+
+    def _skip_damaged(self, error: Error) -> None:
+        partition = error["partition_id"]
+        next_offset = error["next_offset"]
         position = self._positions.offsets[partition]
-        assert next_offset > position, part
-        notice(f"kraft: {self.topic} partition {partition}: {self.skipped.add(position, part)}")
+        assert next_offset > position, error
+        self._tell(partition, self.skipped.add(position, error))
         self._positions.move(partition, next_offset)
 
-    def _skip_deleted(self, partitions: list[int], notice: Notice) -> None:
+    def _skip_deleted(self, positions: Mapping[int, int]) -> None:
         """Handle an "out of range" answer by moving each invalid position to the nearest offset that exists.
 
         A position that retention has deleted moves to the oldest offset. A position beyond the end first gets
@@ -507,44 +329,31 @@ class TopicConsumer:
         from its end would print records twice. After an unclean election the offset never appears.
         """
         moved = False
-        positions = {partition: self._positions.offsets[partition] for partition in partitions}
         ask = partial(self._api.list_partition_offsets, self.topic, isolation=self._isolation)
-        for (partition, offset), bounds in zip(positions.items(), ask_each(self._client, ask, positions), strict=True):
+        for (partition, offset), bounds in zip(
+            positions.items(), ask_each(self._reading.client, ask, positions), strict=True
+        ):
             allowed = max(bounds["earliest_offset"], min(offset, bounds["latest_offset"]))
             if allowed < offset and self._may_still_appear(partition):
-                self._mark_unreadable(partition, f"offset {offset} does not exist yet", notice)
+                self._pager.note_outage(partition, f"offset {offset} does not exist yet")
                 moved = True
             elif allowed < offset and self._resumed is not None:
                 raise Failure(f"{self.topic} partition {partition} has lost records while it was read: run this again")
             elif allowed != offset:
                 if self._resumed is not None:
                     self.skipped.add_deleted(min(allowed, self.extents[partition].end) - offset)
-                notice(
-                    f"kraft: {self.topic} partition {partition}: offset {offset} does not exist, continuing at "
-                    f"{allowed}"
-                )
+                self._tell(partition, f"offset {offset} does not exist, continuing at {allowed}")
                 self._positions.move(partition, allowed)
                 moved = True
         if not moved:
             raise Failure(f"topic {self.topic}: the cluster refuses offsets that it lists; try again")
 
+    def _tell(self, partition: int, news: str) -> None:
+        self._reading.notice(f"kraft: {self.topic} partition {partition}: {news}")
+
     def _may_still_appear(self, partition: int) -> bool:
         since_s = self._ahead_since_s.setdefault(partition, time.monotonic())
         return partition in self._has_read and time.monotonic() - since_s < AHEAD_TIMEOUT_S
-
-
-def _chosen(partitions: Collection[int], only: int | None) -> list[int]:
-    if only is None:
-        return list(partitions)
-    return [only] if only in partitions else []
-
-
-def _error_of(part: PartitionColumns) -> Error:
-    error: Error = {"error_code": DAMAGED, "message": part.message}
-    error |= {"partition_id": part.partition_id, "next_offset": part.next_offset}
-    if part.cause is not None:
-        error["cause"] = part.cause
-    return error
 
 
 def _why_without_offsets(entry: PartitionData) -> str:

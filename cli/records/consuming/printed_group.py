@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from cli.records.consuming.command_member import CommandMember
-from cli.records.consuming.consumer import ATTEMPT_S, COUNT_AGE_S
+from cli.records.consuming.consumer import COUNT_AGE_S
 from cli.records.consuming.reading import Reading
 from cli.records.outputs.printer import Printer
 from cli.records.outputs.record_format import ConsumedRecords
@@ -35,7 +35,7 @@ class _PartitionCounts:
         topic = records.topic
         is_due = time.monotonic() >= self._due_s.get(topic, 0) or records.partition >= self._counts.get(topic, math.inf)
         if is_due and self._reading.invocation.is_machine_readable:
-            api = self._reading.client.api.using(retry=topic not in self._counts, attempt_s=ATTEMPT_S)
+            api = self._reading.client.api.using(retry=topic not in self._counts)
             with suppress(Failure):  # the last number stays, and the member's own requests report what lasts
                 self._counts[topic] = api.get_topic(topic)["partitions_count"]
             self._due_s[topic] = time.monotonic() + COUNT_AGE_S

@@ -25,15 +25,7 @@ def print_range(reading: Reading, printer: Printer, span_text: str | None, *, fo
     ends = reading.span is not None and not follow and reading.limit is None
     if ends and span.until is None:
         span = Span(span.start, END)
-    begin = partial(
-        TopicConsumer,
-        reading.client,
-        span=span,
-        partitions=reading.partitions,
-        waits=not ends,
-        isolation=reading.isolation,
-        decoded=reading.decoded,
-    )
+    begin = partial(TopicConsumer, reading, span=span, waits=not ends)
     consumers = list(ask_each(reading.client, begin, reading.topics))
     if all(consumer.is_outside for consumer in consumers):
         raise Failure(f"-o {span_text}: no record is in this range: {next(iter(consumers[0].outside.values()))}")
@@ -65,7 +57,7 @@ def _print_all(consumers: Sequence[TopicConsumer], printer: Printer, reading: Re
         found_any = False
         for consumer in waiting:
             left = None if limit is None or reading.search is not None else limit - printed
-            for pulled in consumer.pull(wait_ms=wait_ms, max_records=left, notice=invocation.notice):
+            for pulled in consumer.pull(wait_ms=wait_ms, max_records=left):
                 records = reading.select(pulled)[: None if limit is None else limit - printed]
                 if records:
                     printer.write(records)

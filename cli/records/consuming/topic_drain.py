@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct, structs
 
 from cli.client.http_client import RequestFailure
-from cli.records.consuming.consumer import RecreatedFailure, TopicConsumer
+from cli.records.consuming.consumer import TopicConsumer
 from cli.records.consuming.point_offsets import is_unreadable_offset
 from cli.records.consuming.reading import Reading
 from cli.records.outputs.record_format import ConsumedRecords
@@ -79,18 +79,9 @@ class TopicDrain:
         selects_by_time = span.until is not None and span.until.kind == "timestamp"
         # A partition that was added since the first run has only new records.
         start = START if self._has_begun and not selects_by_time else span.start
-        self._consumer = TopicConsumer(
-            reading.client,
-            topic,
-            Span(start, span.until or END),
-            reading.partitions,
-            waits=False,
-            isolation=reading.isolation,
-            decoded=reading.decoded,
-            resumed={partition: position.offset for partition, position in self.positions.items()},
-        )
-        if self._consumer.topic_id != described["topic_id"]:
-            raise RecreatedFailure(topic)
+        resumed = {partition: position.offset for partition, position in self.positions.items()}
+        self._consumer = TopicConsumer(reading, topic, Span(start, span.until or END), waits=False, resumed=resumed)
+        self._consumer.check_topic_id(described["topic_id"])
         self.partitions = self._consumer.partitions
         if start != START and not selects_by_time:
             self._await_all_starts()
@@ -158,7 +149,7 @@ class TopicDrain:
             began_s = time.monotonic()
             # Once the patience is used up, the last attempt speaks for all partitions.
             if self._patience_s > 0 or partition not in consumer.unreadable:
-                consumer.find_extents(self._reading.notice)
+                consumer.find_extents()
             if partition not in consumer.extents:
                 self._pause(partition, began_s)
 
@@ -202,7 +193,7 @@ class TopicDrain:
         left = max_records
         while (before := consumer.position(partition)) < end:
             began_s = time.monotonic()
-            for pulled in consumer.pull(wait_ms=WAIT_MS, max_records=None, notice=self._reading.notice, only=partition):
+            for pulled in consumer.pull(wait_ms=WAIT_MS, max_records=None, only=partition):
                 wanted = self._reading.select(pulled)[:left]
                 is_last = len(wanted) == left
                 covered = wanted if is_last else pulled

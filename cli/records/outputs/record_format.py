@@ -79,10 +79,6 @@ class ConsumedRecords:
         lowest = min(filter(None, chain(self.keys, self.values)), default=b"")
         return lowest.startswith(b"\0") or any(name in _SCHEMA_HEADERS for name, _ in chain.from_iterable(self.headers))
 
-    def within(self, times: range) -> ConsumedRecords:
-        """Return the records whose timestamps are in `times`."""
-        return self.select([time_ms in times for time_ms in self.timestamps_ms])
-
     def select(self, are_wanted: Sequence[bool]) -> ConsumedRecords:
         """Return the records for which `are_wanted` is true."""
         if all(are_wanted):

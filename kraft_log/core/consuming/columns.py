@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 import msgspec
 from msgspec import Struct, field
 
+from kraft_log.core.protocol.error_codes import RETRIABLE
+from kraft_log.errors import KraftError, Refused, Unavailable
 from kraft_log.records import Header, Record
 
 if TYPE_CHECKING:
@@ -91,6 +93,16 @@ class PartitionColumns(Struct, gc=False):
     error_code: int | None = None
     message: str = ""
     cause: str | None = None
+
+    def error(self) -> KraftError:
+        """Return the partition's error, as a request for this partition alone raises it."""
+        assert self.error_code is not None
+        kind = Unavailable if self.error_code == RETRIABLE else Refused
+        error = kind(self.message, self.error_code // 100, {"error_code": self.error_code, "message": self.message})
+        error.details.update({"partition_id": self.partition_id, "next_offset": self.next_offset})
+        if self.cause is not None:
+            error.details["cause"] = self.cause
+        return error
 
 
 class _Partitions(Struct, gc=False):

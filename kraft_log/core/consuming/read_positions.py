@@ -1,7 +1,7 @@
 """Follows the positions of a read without a group, for `read` and for `kraft consume`. No I/O and no clock.
 
-The reader reports what each response has shown. It learns which records to pass on, where each partition continues, and
-when to try another node. What it does about a lasting failure is up to the reader: `read` raises, the command prints.
+The `Pager` reports what each response has shown. It learns which records to pass on, where each partition continues,
+whose turn it is, and when to try another node.
 
 Invariants:
 - No offset of a partition is passed on twice, unless the reader has called `move`, and none outside the wanted range.
@@ -49,7 +49,10 @@ class ReadPositions:
         """The next offset of each partition that is being read. A partition leaves at its end, or that of its span."""
         self.wanted: dict[int, range] = {}
         """The offsets to pass on, for each partition that has begun. With `spans`, they are those of the last span."""
+        self.behind: dict[int, None] = {}
+        """The partitions that are known to have unread records and are not failing, in the order of their turns."""
         self.outages: dict[int, Outage] = {}
+        self._readable_ends: dict[int, int] = {}
         self._changed_node_s = -math.inf
 
     @property
@@ -62,14 +65,21 @@ class ReadPositions:
         self.topic_id = self.topic_id or topic_id
         return topic_id in (None, self.topic_id)
 
-    def begin(self, partition: int, offset: int, wanted: range) -> None:
+    def offsets_of(self, only: int | None) -> dict[int, int]:
+        """Return `offsets`, or with `only` just that partition's entry, if it has one."""
+        if only is None:
+            return self.offsets
+        return {only: self.offsets[only]} if only in self.offsets else {}
+
+    def begin(self, partition: int, offset: int, wanted: range, readable_end: int = 0) -> None:
         """Read a partition from `offset`, which is before `wanted` if the first wanted record does not exist yet."""
         self.wanted[partition] = wanted
+        self._readable_ends[partition] = readable_end
         self.outages.pop(partition, None)
         if self.spans is not None:
             self.spans.begin(partition, offset, wanted.stop)
-        elif offset < wanted.stop:
-            self.offsets[partition] = offset
+        else:
+            self.move(partition, offset)
 
     def take_span(self, partition: int, span: TimeSpanData) -> None:
         """Continue a partition with the response to its `TimeSpans.call`. It may have no offsets to read."""
@@ -77,13 +87,17 @@ class ReadPositions:
         self.outages.pop(partition, None)
         if offsets := self.spans.take(partition, span):
             self.wanted[partition] = offsets
-            self.offsets[partition] = offsets.start
+            self.move(partition, offsets.start)
 
-    def left_count(self, partition: int) -> int:
-        """Return how many offsets a partition in `offsets` has before its end."""
-        return self.wanted[partition].stop - self.offsets[partition]
+    def unread_count(self, partition: int) -> int:
+        """Return how many offsets a partition in `offsets` is known to have before its end."""
+        return min(self._readable_ends[partition], self.wanted[partition].stop) - self.offsets[partition]
 
-    def advance(self, partition: int, next_offset: int) -> range:
+    def has_had_end(self, partition: int) -> bool:
+        """Whether a leader has ever reported that the partition can be read up to the end of `wanted`."""
+        return self._readable_ends[partition] >= self.wanted[partition].stop
+
+    def advance(self, partition: int, next_offset: int, readable_end: int = 0) -> range:
         """Note that a partition was read up to `next_offset`, and return the offsets whose records are to be passed on.
 
         With `spans`, the reader must also leave out the records whose timestamp is not in `spans.times`.
@@ -91,16 +105,21 @@ class ReadPositions:
         offset = self.offsets[partition]
         wanted = self.wanted[partition]
         self.outages.pop(partition, None)
+        if not self.has_had_end(partition):
+            self._readable_ends[partition] = readable_end
         self.move(partition, max(offset, next_offset))
         return range(max(offset, wanted.start), wanted.stop)
 
     def move(self, partition: int, offset: int) -> None:
         """Continue a partition at this offset, such as the one after records that are deleted or damaged."""
         end = self.wanted[partition].stop
+        self.behind.pop(partition, None)
         if offset < end:
             self.offsets[partition] = offset
+            if self.unread_count(partition) > 0:
+                self.behind[partition] = None
             return
-        del self.offsets[partition]
+        self.offsets.pop(partition, None)
         self.outages.pop(partition, None)
         if self.spans is not None:
             self.spans.on_read(partition, end)
@@ -110,6 +129,7 @@ class ReadPositions:
 
         The present node's link to the partition's leader may be blocked, while another node reaches that leader.
         """
+        self.behind.pop(partition, None)
         outage = self.outages.setdefault(partition, Outage(reason, now_s))
         outage.reason = reason
         if now_s <= max(outage.since_s, self._changed_node_s) + STAY_S:

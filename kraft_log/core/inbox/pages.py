@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kraft_log.core.consuming.bookmark import LOSS_MARK
 from kraft_log.core.consuming.columns import COLUMNS, partitions_in
+from kraft_log.core.consuming.pager import PAGE_BYTES, PAGE_RECORDS
 from kraft_log.core.consuming.read_positions import MAY_BE_RECREATED, TOPIC_ID
-from kraft_log.core.consuming.reader import PAGE_BYTES, PAGE_RECORDS
-from kraft_log.core.protocol.error_codes import OFFSET_OUT_OF_RANGE, OTHER_HISTORY, RETRIABLE
+from kraft_log.core.protocol.error_codes import OFFSET_OUT_OF_RANGE, OTHER_HISTORY
 from kraft_log.core.requests.session import CALLS
-from kraft_log.errors import KraftError, Refused, Unavailable
+from kraft_log.errors import KraftError, Refused
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -87,7 +87,7 @@ async def read_ends(session: Session, topic: str) -> tuple[str, dict[int, int]]:
     parts = partitions_in(answer)
     for part in parts:
         if part.error_code is not None:
-            raise _error_of(part)
+            raise part.error()
     return answer.headers[TOPIC_ID], {part.partition_id: part.last_stable_offset for part in parts}
 
 
@@ -179,7 +179,7 @@ class _Read:
 
     def _result_of(self, part: PartitionColumns) -> Result:
         if part.error_code is not None:
-            return _error_of(part)
+            return part.error()
         position, loss_mark = self._cursors[part.partition_id]
         if records := part.records.records(self._topic, part.partition_id):
             position = position.after(records[-1])
@@ -209,9 +209,3 @@ def _entry_of(partition: int, position: Position) -> PartitionPosition:
     if position.last_offset is not None and position.last_timestamp is not None:
         entry["last_record"] = {"offset": position.last_offset, "timestamp": position.last_timestamp}
     return entry
-
-
-def _error_of(part: PartitionColumns) -> KraftError:
-    assert part.error_code is not None
-    kind = Unavailable if part.error_code == RETRIABLE else Refused
-    return kind(part.message, part.error_code // 100, {"error_code": part.error_code, "message": part.message})

@@ -64,7 +64,7 @@ def test_the_offsets_of_a_time_are_asked_side_by_side(kraft, cluster):
 def test_backlogs_that_are_fetched_side_by_side_are_printed_once_and_in_order(kraft, cluster, monkeypatch):
     monkeypatch.setattr("kraft_log.core.requests.requester._LOOPBACK_PREFIXES", ())
     monkeypatch.setattr("kraft_log.core.requests.requester.FAR_S", 0)
-    monkeypatch.setattr("cli.records.consuming.consumer.BACKLOGS_RECORDS_MIN", 1)
+    monkeypatch.setattr("kraft_log.core.consuming.pager.PAGE_RECORDS", 250)
     cluster.add_topic("a", 4)
     expected = [f"{partition} {offset}" for partition in range(4) for offset in range(900)]
     for value in expected:

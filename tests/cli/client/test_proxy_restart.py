@@ -29,13 +29,10 @@ def test_consume_prints_every_record_once(kraft_client, kraft_cluster, kraft_top
     restarts = iter([[Answer(404, {}, b"no route")] * 3 + [ConnectionRefusedError()] * 3])
     for number in range(COUNT):
         kraft_client.send(kraft_topic, str(number), partition=0)
-    monkeypatch.setattr("cli.records.consuming.consumer.POLL_RECORDS", 1)
-    if has_backlog:
-        monkeypatch.setattr("cli.records.consuming.consumer.BACKLOG_BYTES", 1)
-        monkeypatch.setattr("cli.records.consuming.consumer.BACKLOG_RECORDS_MIN", 1)
-        monkeypatch.setattr("cli.records.consuming.consumer.BACKLOGS_RECORDS_MIN", 1)
+    monkeypatch.setattr("kraft_log.core.consuming.pager.PAGE_BYTES", 1)
+    limit = [] if has_backlog else ["-n", str(COUNT)]  # a low limit is read with polls alone
     monkeypatch.setattr(BlockingRuntime, "exchange", exchange_with_proxy)
     monkeypatch.setattr(Printer, "write", write_and_restart)
     monkeypatch.setattr("signal.signal", lambda *_: None)
-    code = run(["-b", kraft_cluster.http_url, "consume", kraft_topic, "--from-beginning"])
+    code = run(["-b", kraft_cluster.http_url, "consume", kraft_topic, "--from-beginning", *limit])
     assert (code, capfd.readouterr().out.split(), failures) == (0, [*map(str, range(COUNT))], [])

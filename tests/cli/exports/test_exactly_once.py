@@ -222,7 +222,7 @@ async def test_a_second_run_is_refused_while_the_first_writes(site, kraft, new_l
 @pytest.mark.long
 async def test_a_run_costs_the_same_however_many_files_exist(site, kraft, bucket, monkeypatch):
     monkeypatch.setattr(export, "FILE_BYTES", 1)
-    monkeypatch.setattr("cli.records.consuming.consumer.POLL_RECORDS", 1)
+    monkeypatch.setattr("kraft_log.core.consuming.pager.PAGE_BYTES", 1)
     arguments = ("consume", "t", "--to", bucket.url)
     costs = []
     for count in (1, 10):

@@ -54,7 +54,7 @@ async def test_each_file_is_complete_in_its_format(site, kraft, tmp_path):
 @pytest.mark.ci
 async def test_a_backlog_is_cut_into_files_without_a_gap(site, kraft, folder, monkeypatch):
     monkeypatch.setattr("cli.records.exporting.export.FILE_BYTES", 50_000)
-    monkeypatch.setattr("cli.records.consuming.consumer.BACKLOG_BYTES", 3_000)
+    monkeypatch.setattr("kraft_log.core.consuming.pager.PAGE_BYTES", 3_000)
     for _ in range(3):
         await write(site, 300, 400)
     await kraft(site, *folder.export())

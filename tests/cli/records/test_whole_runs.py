@@ -88,7 +88,7 @@ def test_a_template_prints_the_fields_of_each_record(show):
 @pytest.fixture
 def backlog(cluster, monkeypatch):
     """Topic `a` with two partitions of 1,000 records, which count as a backlog."""
-    monkeypatch.setattr("cli.records.consuming.consumer.BACKLOGS_RECORDS_MIN", 300)
+    monkeypatch.setattr("kraft_log.core.consuming.pager.PAGE_RECORDS", 300)
     cluster.add_topic("a", 2)
     for number in range(2000):
         cluster.add_record("a", number % 2, f"v{number}", key=f"k{number}")
@@ -113,7 +113,7 @@ def test_a_backlog_is_fetched_by_itself(kraft, backlog, span, expected):
     assert fetches_of_backlogs(backlog) >= 4
 
 
-@pytest.mark.parametrize(("limit", "fetches"), [(299, 0), (450, 2)])
+@pytest.mark.parametrize(("limit", "fetches"), [(299, 0), (450, 1)])
 def test_a_limit_ends_a_backlog_and_a_low_one_needs_only_polls(kraft, backlog, limit, fetches):
     ended = kraft("consume", "a", "-o", "start", "-n", str(limit), "--format", "json")
     assert (len(json.loads(ended.out)), fetches_of_backlogs(backlog)) == (limit, fetches)

@@ -75,7 +75,7 @@ def test_a_reader_with_follow_raises(kraft_client, topic, old_count, partitions)
 
 
 def test_a_reader_with_an_end_raises(kraft_client, topic, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.consuming.reader.PAGE_BYTES", 1)
+    monkeypatch.setattr("kraft_log.core.consuming.pager.PAGE_BYTES", 1)
     fill(kraft_client, topic, 0)
     for number in range(4):
         kraft_client.send(topic, f"old {number}")
@@ -115,7 +115,7 @@ def test_the_command_starts_again(kraft_client, topic, consume, old_count, has_g
 
 
 def test_the_command_fails_if_its_range_has_an_end(kraft_client, topic, consume, monkeypatch):
-    monkeypatch.setattr("cli.records.consuming.consumer.POLL_RECORDS", 1)
+    monkeypatch.setattr("kraft_log.core.consuming.pager.PAGE_BYTES", 1)
     fill(kraft_client, topic, 3)
     code, new, err = consume("--from-beginning")
     assert (code, new) == (1, [])

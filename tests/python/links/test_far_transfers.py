@@ -31,8 +31,8 @@ def far(monkeypatch):
         "producing.pending_writes.BATCH_RECORDS_MAX": BATCH,
         "producing.bundles.BUNDLE_RECORDS_MAX": 2 * BATCH,
         "links.sizes.BATCH_RECORDS_MAX": BATCH,
-        "consuming.reader.PAGE_BYTES": 100,
-        "consuming.reader.FAR_PAGE_BYTES_MAX": 400,
+        "consuming.pager.PAGE_BYTES": 100,
+        "consuming.pager.FAR_PAGE_BYTES_MAX": 400,
     }.items():
         monkeypatch.setattr(f"kraft_log.core.{name}", value)
 
@@ -161,7 +161,7 @@ def test_a_read_with_pages_ahead_survives_failures_of_partitions_and_requests(kr
         answer = await request(requester, call, *arguments)
         if len(found) > 100 and chance.random() < 0.3:
             raise Refused("not now")
-        if found and "records:consume" in call.target:
+        if found and "records:consume" in call.target and len(json.loads(call.body)["offsets"]) > 1:
             parts = msgspec.msgpack.decode(answer.body)["partition_data_list"]
             parts[0] = {"partition_id": parts[0]["partition_id"], "error_code": 50003}
             return answer._replace(body=msgspec.msgpack.encode({"partition_data_list": parts}))
@@ -173,7 +173,7 @@ def test_a_read_with_pages_ahead_survives_failures_of_partitions_and_requests(kr
         try:
             for record in records:
                 found.append(record)
-                pages_ahead.add(len(getattr(records, "_twin", records)._reader._ahead))
+                pages_ahead.add(len(getattr(records, "_twin", records)._reader._pager._ahead))
         except Refused:
             continue
     assert numbers_by_partition(found) == expected

@@ -78,8 +78,8 @@ def test_an_upload_outlasts_the_limit_of_its_attempt(connect, link, topic):
 @pytest.mark.ci
 @pytest.mark.usefixtures("short_attempts")
 def test_a_download_outlasts_the_timeout_also_if_it_was_asked_ahead(connect, link, kraft_client, topic, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.consuming.reader.PAGE_BYTES", 1)
-    monkeypatch.setattr("kraft_log.core.consuming.reader.FAR_PAGE_BYTES_MAX", 1)
+    monkeypatch.setattr("kraft_log.core.consuming.pager.PAGE_BYTES", 1)
+    monkeypatch.setattr("kraft_log.core.consuming.pager.FAR_PAGE_BYTES_MAX", 1)
     kraft_client.send_many(topic, ["first", VALUE, VALUE])
     link.bytes_per_s = SLOW_BYTES_PER_S
     assert len(list(connect(link.servers, timeout_s=1.8 * SILENCE_S).read(topic))) == 3
