@@ -43,8 +43,8 @@ from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from kraft_log.api_types import AtomicBatchRequestEntry, AtomicBatchResponse
     from kraft_log.core.databases.places import Place
+    from kraft_log.core.outbox.rows import Entry
     from kraft_log.core.queues.worker import Stop
     from kraft_log.core.requests.session import Session
 
@@ -89,6 +89,20 @@ _ADVICE: Final = "Outbox.failed_rows lists such rows, and Outbox.retry and Outbo
 
 Progress = Literal["busy", "drained", "idle", "waiting"]
 """A relay is `drained` after a batch that no rows have followed, and `waiting` while another relay's batch is open."""
+
+
+class _Written(msgspec.Struct, gc=False):
+    partition_id: int
+    offset: int
+
+
+class _Response(msgspec.Struct):
+    """The part of a batch's response that a relay needs."""
+
+    successes: list[_Written]
+
+
+_decode_response: Final = msgspec.json.Decoder(_Response).decode
 
 
 class Relay:
@@ -359,9 +373,9 @@ class Relay:
             {
                 "id": row.id,
                 "queue": row.details.queue.wanted.name,
-                "ref": written_ref(row.topic, written["partition_id"], written["offset"], row.value),
+                "ref": written_ref(row.topic, written.partition_id, written.offset, row.value),
             }
-            for row, written in zip(batch.rows, response["successes"], strict=True)
+            for row, written in zip(batch.rows, response.successes, strict=True)
             if row.details.queue is not None
         ]
         self._enlist_topics(batch)  # first, because a job's place is of use only once its queue exists
@@ -370,16 +384,14 @@ class Relay:
         self._last = batch if claims_next and self._next is None else None
         self.written_count += len(batch.rows)
 
-    def _write(
-        self, writer: str, sequence: int, entries: list[AtomicBatchRequestEntry], wait_s: float = REQUEST_S
-    ) -> AtomicBatchResponse:
+    def _write(self, writer: str, sequence: int, entries: list[Entry], wait_s: float = REQUEST_S) -> _Response:
         session = self._session
         timeout_s = min(session.timeout_s, wait_s)
         call = CALLS.produce_records_atomically({"atomic": True, "entries": []}, timeout=max(1, int(timeout_s * 900)))
         body = msgspec.json.encode({"atomic": True, "entries": entries, "writer": writer, "sequence": sequence})
         call = call._replace(body=body, is_repeatable=True)
         # A batch can't be made smaller once it is claimed, so on a slow link it must get the time that it needs (P6).
-        return run(session.ask(call, timeout_s=timeout_s, _limits_whole_call=False))
+        return _decode_response(run(session.request(call, timeout_s=timeout_s, _limits_whole_call=False)).body)
 
     def _enlist_topics(self, batch: Batch) -> None:
         """Add the topics of written jobs to their queues, so that retention keeps the jobs until a worker comes."""

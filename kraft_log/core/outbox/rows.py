@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import base64
 import datetime as dt
 import hashlib
 import math
 import re
-from typing import TYPE_CHECKING, Final, NamedTuple
+from itertools import starmap
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 from msgspec import Struct
@@ -24,7 +24,6 @@ from kraft_log.records import Message
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from kraft_log.api_types import AtomicBatchRequestEntry
     from kraft_log.core.databases.places import Place
 
 ID_HEADER: Final = "__outbox.id"
@@ -127,7 +126,33 @@ class NewRow:
         return await with_blocking(tx, lambda blocking: self.insert(blocking, place))
 
 
-class ClaimedRow(NamedTuple):
+class _Binary(Struct, gc=False, tag_field="type", tag="BINARY"):
+    data: bytes
+
+
+class _Document(Struct, gc=False):
+    data: msgspec.Raw
+    subject: str
+    schema_version: int | None
+
+
+class _Header(Struct, gc=False):
+    name: str
+    value: bytes | None
+
+
+class Entry(Struct, gc=False, omit_defaults=True):
+    """An entry of an atomic batch. Its bytes become base64 in the encoder, which is several times as fast as Python."""
+
+    topic_name: str
+    headers: list[_Header]
+    key: _Binary | None = None
+    value: _Binary | _Document | None = None
+    partition_id: int | None = None
+    timestamp: int | None = None
+
+
+class ClaimedRow(Struct, frozen=True, gc=False):
     """A row of the batch that a relay sends."""
 
     number: int
@@ -137,20 +162,21 @@ class ClaimedRow(NamedTuple):
     value: bytes | None
     details: Details
 
-    def entry(self, schema_versions: Mapping[str, int]) -> AtomicBatchRequestEntry:
+    def entry(self, schema_versions: Mapping[str, int]) -> Entry:
         """Return the row's entry, which is the same in every relay."""
         details = self.details
         schema = details.schema
-        message = Message(self.value, self.key, None, details.partition, details.timestamp)
-        entry = to_entry(self.topic, message, schema=schema is not None)
-        entry["headers"] = [
-            {"name": name, "value": None if content is None else base64.b64encode(content).decode()}
-            for name, content in [*details.headers, (ID_HEADER, self.id.encode())]
-        ]
-        if schema is not None and (value := entry.get("value")) is not None:
-            value["subject"] = schema.subject
-            value["schema_version"] = schema.version or schema_versions.get(schema.subject)
-        return entry
+        headers = [*starmap(_Header, details.headers), _Header(ID_HEADER, self.id.encode())]
+        key = None if self.key is None else _Binary(self.key)
+        value: _Binary | _Document | None
+        if self.value is None:
+            value = None
+        elif schema is None:
+            value = _Binary(self.value)
+        else:
+            version = schema.version or schema_versions.get(schema.subject)
+            value = _Document(msgspec.json.decode(self.value, type=msgspec.Raw), schema.subject, version)
+        return Entry(self.topic, headers, key, value, details.partition, details.timestamp)
 
 
 def row_ref(topic: str, row_id: str) -> str:

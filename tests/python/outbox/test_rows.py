@@ -9,7 +9,7 @@ import sqlalchemy as sa
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
-from kraft_log import Client
+from kraft_log import Client, Message
 from kraft_log.outbox import Outbox, add_tables, tables_sql
 from kraft_log.tasks import Queue
 from tests.python.harness.both_clients import values
@@ -31,6 +31,17 @@ def test_only_committed_rows_arrive_and_inserting_needs_no_cluster(engine, outbo
     assert (first.key, first.json()) == (b"alice", {"item": "tea"})
     assert first.headers == {"bytes": b"\xff\0", "none": None, "__outbox.id": row_id.encode()}
     assert (second.key, second.value) == (b"\0", None)
+
+
+def test_a_row_keeps_its_empty_fields_and_its_zeros(sqlite_engine, kraft_client, topic):
+    outbox = Outbox(sqlite_engine, client=kraft_client)
+    outbox.create_tables()
+    kraft_client.create_topic(f"{topic}-2", partitions=7)
+    with sqlite_engine.begin() as tx:
+        outbox.send(tx, f"{topic}-2", Message(b"", key=b"", partition=0, timestamp=0))
+    outbox.relay(drain=True)
+    (record,) = kraft_client.read(f"{topic}-2")
+    assert (record.key, record.value, record.partition, record.timestamp) == (b"", b"", 0, 0)
 
 
 def test_a_job_declares_its_queue_and_runs_once(engine, outbox, kraft_client, topic):
