@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 import msgspec
 
 from kraft_log.core.access.secret import Secret, SecretBytes
+from kraft_log.core.databases.parameter_lists import parameter_lists
 from kraft_log.core.inbox.pages import Position
 from kraft_log.core.inbox.tables import PARKED, POSITIONS
 from kraft_log.records import Record
@@ -226,19 +227,22 @@ class Store:
             f"DELETE FROM {self._parked} WHERE position_id = :id AND key_hash = :key_hash AND number <= :number",
             {"id": row_id, "key_hash": key_hash, "number": last.number},
         )
-        return not self._unblock_next(execute, row_id, key_hash)
+        return not self._unblock_next(execute, row_id, [key_hash])
 
-    def _unblock_next(self, execute: Execute, row_id: int, key_hash: str) -> bool:
-        """Make the key's first record due if it is blocked, and return whether it was."""
-        return bool(
-            execute(
+    def _unblock_next(self, execute: Execute, row_id: int, key_hashes: Iterable[str]) -> int:
+        """Make each key's first record due if it is blocked, and return the number of these records."""
+        count = 0
+        for names, parameters in parameter_lists(key_hashes):
+            unblocked = execute(
                 f"""UPDATE {self._parked} SET status = 'retrying', due_ms = {{now}}
-                WHERE status = 'blocked' AND number = (
-                    SELECT min(number) FROM {self._parked} WHERE position_id = :id AND key_hash = :key_hash)
+                WHERE status = 'blocked' AND number IN (
+                    SELECT (SELECT min(number) FROM {self._parked} WHERE position_id = :id AND key_hash = keys.column1)
+                    FROM (VALUES ({"), (".join(names)})) AS keys)
                 RETURNING 1""",
-                {"id": row_id, "key_hash": key_hash},
+                {"id": row_id, **parameters},
             )
-        )
+            count += len(unblocked)
+        return count
 
     # ---- for an operator
 
@@ -267,10 +271,11 @@ class Store:
     def drop(self, execute: Execute, ids: Sequence[str] | None) -> int:
         """Delete these records, or with None all failed ones, and return their number."""
         dropped = self._change_parked(execute, f"DELETE FROM {self._parked} WHERE", ids)
-        for row_id, key_hash in set(dropped):
-            if key_hash is not None:
-                self._unblock_next(execute, row_id, key_hash)
-        for row_id in {row_id for row_id, _ in dropped}:  # only these rows are sure to be locked
+        keys_by_row: dict[int, list[str | None]] = {}
+        for row_id, key_hash in dropped:
+            keys_by_row.setdefault(row_id, []).append(key_hash)
+        for row_id, key_hashes in keys_by_row.items():  # only these rows are sure to be locked
+            self._unblock_next(execute, row_id, filter(None, key_hashes))
             execute(
                 f"""UPDATE {self._positions}
                 SET parked_count = (SELECT count(*) FROM {self._parked} WHERE position_id = :id) WHERE id = :id""",
@@ -286,10 +291,14 @@ class Store:
         if not locked:
             return []
         row_ids = ", ".join(str(int(row_id)) for (row_id,) in locked)
-        chosen = "status = 'failed'" if ids is None else "id = :id"
-        statement = f"{start} {chosen} AND position_id IN ({row_ids}) RETURNING position_id, key_hash"
-        selections: list[Mapping[str, object]] = [{}] if ids is None else [{"id": parked_id} for parked_id in ids]
-        return [(row[0], row[1]) for selection in selections for row in execute(statement, selection)]
+        end = f"AND position_id IN ({row_ids}) RETURNING position_id, key_hash"
+        if ids is None:
+            rows = list(execute(f"{start} status = 'failed' {end}"))
+        else:
+            rows = []
+            for names, parameters in parameter_lists(ids):
+                rows += execute(f"{start} id IN ({', '.join(names)}) {end}", parameters)
+        return [(row[0], row[1]) for row in rows]
 
     def resume(self, execute: Execute, at: str | int, topic: str | None, partition: int | None) -> int:
         """Let positions continue in the present log, and return their number. Only an offset moves a running one."""

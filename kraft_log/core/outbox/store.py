@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar
 import msgspec
 
 from kraft_log.core.databases.dialects import as_parameter
+from kraft_log.core.databases.parameter_lists import parameter_lists
 from kraft_log.core.databases.places import Place
 from kraft_log.core.databases.tables import create_missing
 from kraft_log.core.outbox.eager_jobs import eager_status
@@ -522,4 +523,4 @@ def _claimed_rows(rows: Iterable[Sequence[Any]]) -> list[ClaimedRow]:
 def _conditions(chosen: Failure | Sequence[str]) -> list[tuple[str, Mapping[str, object]]]:
     if isinstance(chosen, str):
         return [("status = :status", {"status": chosen})]
-    return [(f"id = :id AND status IN {_FAILED}", {"id": row_id}) for row_id in chosen]
+    return [(f"id IN ({', '.join(names)}) AND status IN {_FAILED}", ids) for names, ids in parameter_lists(chosen)]

@@ -13,6 +13,7 @@ import sqlalchemy as sa
 
 from kraft_log import Record, Reject, Retry
 from kraft_log.core import vitals
+from kraft_log.core.databases import parameter_lists
 from kraft_log.core.inbox import attempts
 from tests.python.harness.leaks import places_of
 from tests.python.inbox.shops import note, parked, running
@@ -53,6 +54,21 @@ def test_a_retry_keeps_the_order_of_its_key(shop):
     shop.send("a5")
     inbox.drain()
     assert (shop.notes(), parked(inbox)) == ("b1 a1 a2 a3 a4 a5", {})
+
+
+@pytest.mark.ci
+def test_a_drop_of_many_records_frees_each_of_their_keys(shop, monkeypatch):
+    monkeypatch.setattr(parameter_lists, "PARAMETERS_MAX", 3)
+    shop.bad = {"a1", "b1", "c1", "d1", "e1", "-1"}
+    shop.send("a1 b1 c1 d1 e1 -1 a2 b2 c2 d2 e2 a3")
+    inbox = shop.inbox()
+    inbox.drain()
+    ids = [found.id for found in inbox.parked() if found.status == "failed" and found.record.key != b"e"]
+    assert inbox.drop([*ids, ids[0]]) == 5
+    freed = dict.fromkeys(["a2", "b2", "c2", "d2"], "retrying")
+    assert parked(inbox) == {**freed, "a3": "blocked", "e1": "failed", "e2": "blocked"}
+    inbox.drain()
+    assert sorted(shop.notes().split()) == ["a2", "a3", "b2", "c2", "d2"]
 
 
 @pytest.mark.ci

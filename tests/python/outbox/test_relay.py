@@ -140,6 +140,22 @@ def test_the_rows_of_a_missing_topic_can_be_retried_in_their_order(engine, outbo
     assert values(kraft_client.read(f"{topic}-2")) == ["a", "b", "c"]
 
 
+@pytest.mark.ci
+def test_many_failed_rows_are_retried_or_dropped_in_few_statements(engine, outbox, kraft_client, topic):
+    texts = [str(number) for number in range(700)]
+    ids = send(engine, outbox, f"{topic}-2", *texts)
+    assert outbox.relay(drain=True) == 0
+    kraft_client.create_topic(f"{topic}-2", partitions=1)
+    statements = []
+    sa.event.listen(engine, "before_cursor_execute", lambda *call: statements.append(call[2]))
+    assert outbox.drop([*ids[:100], "unknown"]) == 100
+    assert outbox.retry([*ids[:-1], ids[200]]) == 599
+    assert len(statements) < 20
+    assert failures(outbox) == [(ids[-1], "refused")]
+    outbox.relay(drain=True)
+    assert values(kraft_client.read(f"{topic}-2")) == texts[100:-1]
+
+
 @pytest.mark.parametrize("later_batches", [1, 3])
 def test_a_restored_database_neither_repeats_nor_drops_rows(engine, outbox, kraft_client, topic, later_batches):
     outbox.relay(drain=True)
