@@ -117,10 +117,13 @@ def _of_queue(usage: Usage, queue: ReadingQueue, topics: Sequence[Topic]) -> Ite
         unfinished = "an unknown number of unfinished jobs" if lag is None else counted(lag, "unfinished job")
         if lag and any(progress.lag and counts.has_transactions for progress, counts in known):
             unfinished = f"up to {unfinished}"  # the lag includes markers and aborted records
-        jobs = f"has {unfinished}, and its topics still hold about {counted(finished_count, 'finished job')}"
+        jobs = f"has {unfinished}"
+        if finished_count:
+            jobs += f", and its topics still hold about {counted(finished_count, 'finished job')}"
     else:
         return
-    outlook = "will run the finished jobs again, or skip the unfinished jobs if it starts at the end of a topic"
+    replay = "run the finished jobs again, or " if finished_count or hidden_ids else ""
+    outlook = f"will {replay}skip the unfinished jobs if it starts at the end of a topic"
     sentence = f"Queue {name} {jobs}. Its next worker {outlook}."
     if lag == 0:
         yield loss_now(sentence, unfinished_jobs=0)

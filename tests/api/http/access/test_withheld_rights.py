@@ -295,7 +295,7 @@ async def test_the_previews_of_a_loss_name_no_hidden_queue_and_count_no_hidden_t
         return " ".join((await api("POST", f"{C}/trim-preview", json={"queues": [queue.name]})).body["sentences"])
 
     assert (await warnings()).count("will lose 1 unfinished job") == 2
-    assert f"Queue {queue.name} has 1 unfinished job" in await of_deletion()
+    assert f"Queue {queue.name} has 1 unfinished job. Its next worker will skip the" in await of_deletion()
     await withhold(node, Operation.DESCRIBE, GROUP, "*")
     assert "will lose" not in await warnings()
     assert await of_deletion() == ""
