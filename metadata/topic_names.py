@@ -40,7 +40,7 @@ def check_name(name: str) -> None:
     problem = _problem(name)
     if problem is not None:
         shown = name if len(name) <= MAX_NAME_LENGTH else name[:40] + "..."
-        raise RefusedError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"topic_name {shown!r} {problem}")
+        raise RefusedError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"topic name {shown!r} {problem}")
 
 
 def _problem(name: str) -> str | None:
@@ -96,14 +96,14 @@ def check_not_internal(name: str, action: str, topic_id: UUID | None = None) -> 
     if name in INTERNAL_TOPICS or name in RESERVED_TOPICS or (topic_id is not None and has_internal_id(topic_id)):
         raise RefusedError(
             ErrorCode.INVALID_TOPIC_EXCEPTION,
-            f"topic_name {name!r} is an internal topic, which a client may not {action}",
+            f"topic {name!r} is an internal topic, which a client may not {action}",
         )
 
 
 def check_name_is_free(image: Image, name: str) -> None:
     """Raise RefusedError if the name exists (TOPIC_ALREADY_EXISTS) or collides (INVALID_TOPIC_EXCEPTION)."""
     if name in image.topic_ids:
-        raise RefusedError(ErrorCode.TOPIC_ALREADY_EXISTS, f"topic_name {name!r} already exists")
+        raise RefusedError(ErrorCode.TOPIC_ALREADY_EXISTS, f"topic {name!r} already exists")
     metric_name = name.replace(".", "_")
     other = image.dotted_names.get(metric_name)
     if other is None and metric_name in image.topic_ids:
@@ -111,6 +111,6 @@ def check_name_is_free(image: Image, name: str) -> None:
     if other is not None:
         raise RefusedError(
             ErrorCode.INVALID_TOPIC_EXCEPTION,
-            f"topic_name {name!r} collides with {other!r}: names that differ only in '.' and '_' look the same in "
+            f"topic name {name!r} collides with {other!r}: names that differ only in '.' and '_' look the same in "
             "metrics; choose another name",
         )

@@ -17,12 +17,12 @@ from wire.errors import ErrorCode, RefusedError
 
 class FlawedRuleError(RefusedError):
     def __init__(self, rule: str, flaw: Flaw) -> None:
-        if flaw.is_legal:
-            message = f"{flaw.text}; if you mean exactly that name, add --literal (literal=true over HTTP)"
-        else:
-            message = f"this {rule} could never apply, because {flaw.text}"
-        super().__init__(ErrorCode.INVALID_REQUEST, message)
+        start = "" if flaw.is_legal else f"this {rule} could never apply, because "
+        end = "; if you mean exactly that name, add --literal (literal=true over HTTP)" if flaw.is_legal else ""
+        super().__init__(ErrorCode.INVALID_REQUEST, f"{start}{flaw.text}{end}")
         self.flaw = flaw
+        self.reason = f"{start}{flaw.problem or flaw.text}"
+        """The message without the advice that differs between interfaces."""
 
 
 class RuleChecks:

@@ -81,8 +81,11 @@ def _unwrap(term: str, field: _Field) -> str:
     return term if field is _DAY else ",".join((parts[0] + parts[1])[:: int(match[3])])
 
 
-def warnings_for(line: str) -> list[str]:
-    """Return a sentence for each part of a valid line that probably does not mean what its author wants."""
+def warnings_for(line: str, *, names_options: bool = True) -> list[str]:
+    """Return a sentence for each part of a valid line that probably does not mean what its author wants.
+
+    Without `names_options`, the sentences name no field of the API and no option of the command, and so suit a form.
+    """
     warnings = []
     texts = line.split()
     for text, field in zip(texts, FIELDS, strict=True):
@@ -90,9 +93,12 @@ def warnings_for(line: str) -> list[str]:
             step = term.partition("/")[2]
             if step.isdecimal() and int(step) > len(field.values):
                 seconds = int(step) * field.unit_s
+                advice = f"schedule the record every {seconds}s instead"
+                if names_options:
+                    advice = f"write every_s={seconds} (--every {seconds}s)"
                 warnings.append(
                     f"{term} in the cron line {line!r} matches once in every {field.period}, because a step begins "
-                    f"again in each {field.period}. For such an interval, write every_s={seconds} (--every {seconds}s)."
+                    f"again in each {field.period}. For such an interval, {advice}."
                 )
     minute, hour, day, month, weekday = texts
     if not day.startswith("*") and not weekday.startswith("*"):

@@ -64,7 +64,7 @@ def check_timing(timing: Timing, now_ms: int) -> None:
     if timing.timezone is not None and timing.cron is None:
         raise _refusal("timezone goes only with cron: a time in `at` has its own offset")
     if timing.every_ms is not None and not EVERY_MS_MIN <= timing.every_ms <= AHEAD_MS_MAX:
-        raise _refusal(f"every_s must be from {EVERY_MS_MIN // 1000} second to {AHEAD_DAYS_MAX:,} days")
+        raise _refusal(f"the interval must be from {EVERY_MS_MIN // 1000} second to {AHEAD_DAYS_MAX:,} days")
     if first_time(timing, now_ms) > now_ms + AHEAD_MS_MAX:
         raise _refusal(f"the schedule's time is more than {AHEAD_DAYS_MAX:,} days ahead: give an earlier time")
 

@@ -12,7 +12,7 @@ Each text says what is wrong, and then shows the spelling that works.
 import ipaddress
 import re
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from metadata.access.acls import ANY_NAME, OPERATIONS, Acl, Operation, PatternType, ResourcePattern, ResourceType
 from metadata.access.client_quotas import QuotaEntity
@@ -36,11 +36,25 @@ _TOPIC: Final = re.compile(r"[a-zA-Z0-9._-]+")
 _PATTERN_OR_LIST: Final = re.compile(r"[*?,;|^\\()\[\]{}]|^\s|[\s$]$")
 _ANY_ADDRESS: Final = frozenset({"any", "all", "0.0.0.0/0", "::/0", "*.*.*.*"})
 
+Cause = Literal["pattern", "default_quota"]
+
 
 class Flaw(NamedTuple):
     text: str
     is_legal: bool = False
     """Whether a client or a resource can have exactly this name, so that the rule may be meant as it is written."""
+    cause: Cause | None = None
+    """What the rule's author has meant, if each interface spells that in its own way."""
+    problem: str | None = None
+    """The part of `text` before the advice, if there is a `cause`."""
+
+
+class _Advice(NamedTuple):
+    text: str
+    cause: Cause | None = None
+
+    def after(self, problem: str, *, is_legal: bool = False) -> Flaw:
+        return Flaw(f"{problem}: {self.text}", is_legal, self.cause, self.cause and problem)
 
 
 def acl_flaw(acl: Acl) -> Flaw | None:
@@ -113,13 +127,13 @@ def _user_flaw(name: str) -> Flaw | None:
     if is_subject and _SPACE_IN_SUBJECT.search(name):
         meant = _shown(_SPACE_IN_SUBJECT.sub(",", name))
         return Flaw(f"a certificate's subject has no space after a comma: write {meant}", is_legal=True)
-    return _name_flaw("user", name, for_pattern="name each user, or * for all", has_lists=not is_subject)
+    return _name_flaw("user", name, for_pattern=_Advice("name each user, or * for all"), has_lists=not is_subject)
 
 
-def _name_flaw(noun: str, name: str, *, for_pattern: str, has_lists: bool = True) -> Flaw | None:
+def _name_flaw(noun: str, name: str, *, for_pattern: _Advice, has_lists: bool = True) -> Flaw | None:
     """Return the flaw of a name that looks like a pattern or a list, although it may have any characters."""
     if _WILDCARD.search(name):
-        return Flaw(f"the {noun} {_shown(name)} is one exact name, and no pattern: {for_pattern}", is_legal=True)
+        return for_pattern.after(f"the {noun} {_shown(name)} is one exact name, and no pattern", is_legal=True)
     if has_lists and _SEPARATOR.search(name):
         first = _shown(_SEPARATOR.split(name)[0])
         advice = f"name each {noun} in a rule of its own, such as {first}"
@@ -179,36 +193,38 @@ def _pattern_flaw(pattern: ResourcePattern) -> Flaw | None:
     if name == ANY_NAME and not is_prefix:
         return None
     if name == "." and is_prefix:
-        return Flaw("this covers only names that begin with a dot: for all names, write the LITERAL *", is_legal=True)
+        return _prefix_advice(ANY_NAME).after("this covers only names that begin with a dot", is_legal=True)
     if pattern.resource_type is not ResourceType.TOPIC:
         noun = pattern.resource_type.name.lower().replace("_", " ")
         return _name_flaw(noun, name, for_pattern=_prefix_advice(name))
     is_only_dots = name in (".", "..") and not is_prefix
     if _PATTERN_OR_LIST.search(name) or not name.isprintable() or len(name) > _SUBJECT_CHARACTERS_MAX or is_only_dots:
-        return Flaw(f"no topic's name {'begins with' if is_prefix else 'is'} {_shown(name)}: {_topic_advice(name)}")
+        return _topic_advice(name).after(f"no topic's name {'begins with' if is_prefix else 'is'} {_shown(name)}")
     # The ACLs of topics also guard subjects, such as google/type/date.proto and com.shop.Order$Item.
     if not _TOPIC.fullmatch(name) or len(name) > _TOPIC_CHARACTERS_MAX:
-        return Flaw(f"only a schema's subject can be called {_shown(name)}: {_topic_advice(name)}", is_legal=True)
+        return _topic_advice(name).after(f"only a schema's subject can be called {_shown(name)}", is_legal=True)
     return None
 
 
-def _topic_advice(name: str) -> str:
+def _topic_advice(name: str) -> _Advice:
     if _WILDCARD.search(name):
         return _prefix_advice(name)
     if _SEPARATOR.search(name):
-        return f"name each topic in an ACL of its own, such as {_shown(_SEPARATOR.split(name)[0])}"
-    return (
+        return _Advice(f"name each topic in an ACL of its own, such as {_shown(_SEPARATOR.split(name)[0])}")
+    return _Advice(
         f"a topic's name has up to {_TOPIC_CHARACTERS_MAX} characters of a-z, A-Z, 0-9, '.', '_' and '-', not only dots"
     )
 
 
-def _prefix_advice(name: str) -> str:
+def _prefix_advice(name: str) -> _Advice:
     prefix = name.rstrip("*")
     if not prefix:
-        return "for all names, write * with the pattern type LITERAL"
-    if _WILDCARD.search(prefix):
-        return "the only patterns are a prefix, such as 'pay-' with the pattern type PREFIXED, and * for all names"
-    return f"for a prefix, write {_shown(prefix)} with the pattern type PREFIXED"
+        text = "for all names, write * with the pattern type LITERAL"
+    elif _WILDCARD.search(prefix):
+        text = "the only patterns are a prefix, such as 'pay-' with the pattern type PREFIXED, and * for all names"
+    else:
+        text = f"for a prefix, write {_shown(prefix)} with the pattern type PREFIXED"
+    return _Advice(text, "pattern")
 
 
 # -- quotas -----------------------------------------------------------------------------------------------------------
@@ -218,7 +234,7 @@ _DEFAULT_QUOTA: Final = "the default quota (kraft quota set --default, or a name
 
 def _quota_user_flaw(name: str) -> Flaw | None:
     if name == ANY_NAME:
-        return Flaw(f"no user is called *: for all users, set {_DEFAULT_QUOTA}")
+        return _Advice(f"for all users, set {_DEFAULT_QUOTA}", "default_quota").after("no user is called *")
     if _WILDCARD.search(name) or name == "<default>":
         return worst(_quota_name_flaw("user", name), _user_flaw(name))
     return _user_flaw(name)
@@ -226,8 +242,9 @@ def _quota_user_flaw(name: str) -> Flaw | None:
 
 def _quota_name_flaw(noun: str, name: str) -> Flaw | None:
     if name == "<default>":
-        return Flaw(f"the {noun} '<default>' is one exact name: set {_DEFAULT_QUOTA}", is_legal=True)
-    return _name_flaw(noun, name, for_pattern=f"name each {noun}, or set {_DEFAULT_QUOTA}")
+        advice = _Advice(f"set {_DEFAULT_QUOTA}", "default_quota")
+        return advice.after(f"the {noun} '<default>' is one exact name", is_legal=True)
+    return _name_flaw(noun, name, for_pattern=_Advice(f"name each {noun}, or set {_DEFAULT_QUOTA}", "default_quota"))
 
 
 def _quota_address_flaw(ip: str) -> Flaw | None:

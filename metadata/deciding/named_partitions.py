@@ -43,7 +43,7 @@ def find_topic_by_name(image: Image, name: str) -> Topic:
     topic = image.topic(name)
     if topic is None:
         check_name(name)
-        raise RefusedError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic_name {name!r} does not exist")
+        raise RefusedError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {name!r} does not exist")
     return topic
 
 

@@ -394,10 +394,16 @@ async def test_a_delayed_task_of_celery_is_run_now_by_a_real_worker(tab, node, t
 
 
 ERRORS = {
-    "topic": ("topics", "Create topic", {"Name": "wide", "Replicas": "9"}, "Create", "Replicas: 9 is larger than"),
+    "topic": (
+        "topics",
+        "Create topic",
+        {"Name": "wide", "Replicas": "9"},
+        "Create",
+        "replication factor 9 is larger than",
+    ),
     "list": ("access", "Add ACL", {"User": "kim,lee", "Name": "t"}, "Add", "that name, tick “Match literally”"),
     "pattern": ("access", "Add ACL", {"User": "kim", "Name": "*-x"}, "Add", "such as 'pay-*', and * for all names"),
-    "prefix": ("access", "Add ACL", {"User": "kim", "Name": "x**"}, "Add", "for a prefix, write 'x*'"),
+    "prefix": ("access", "Add ACL", {"User": "kim", "Name": "x**"}, "Add", "begins with 'x*': the only patterns are"),
     "default": ("access", "Set quota", {"Name": "*", "Write": "1"}, "Set", "default quota by leaving Name empty"),
     "quota": ("access", "Set quota", {"Name": "k*", "Write": "1"}, "Set", "tick “Match literally”"),
 }
@@ -430,12 +436,12 @@ async def test_the_errors_of_a_schedule_name_its_controls_and_a_phone_shows_when
     dialog = tab.get_by_role("dialog")
     await dialog.get_by_label("When").select_option("cron")
     await dialog.get_by_role("textbox", name="Cron line").fill("*/90 * * * *")
-    await expect(dialog).to_contain_text("choose “At an interval”, with 5400s.")
+    await expect(dialog).to_contain_text("schedule the record every 5400s instead.")
     await dialog.get_by_label("When").select_option("every")
     await dialog.get_by_role("textbox", name="Interval").fill("500ms")
     await dialog.get_by_role("textbox", name="Id").fill("quick")
     await button(dialog, "Schedule").click()
-    await expect(dialog).to_contain_text("Interval: must be from 1 second")
+    await expect(dialog).to_contain_text("the interval must be from 1 second")
 
 
 async def test_the_errors_of_a_reset_and_of_a_setting_name_their_controls(tab, node):
@@ -454,11 +460,11 @@ async def test_the_errors_of_a_reset_and_of_a_setting_name_their_controls(tab, n
     await expect(dialog).to_contain_text("skips up to 1 unread record")
     commit(0)
     await confirm(dialog, "Reset offsets", "moved")
-    await expect(dialog).to_contain_text("so that “Skips” would be 3 instead of 1")
+    await expect(dialog).to_contain_text("the number of skipped records would be 3 instead of 1")
 
     await tab.goto(f"{address(node)}/nodes?node=1")
     await button(tab, "Change message.max.bytes").click()
     await dialog.get_by_label("Value").fill("2000000")
     await dialog.get_by_role("combobox").select_option("Node 1 only")
     await button(dialog, "Save").click()
-    await expect(dialog).to_contain_text("holds for the whole cluster: choose “All nodes”")
+    await expect(dialog).to_contain_text("holds for the whole cluster: set it for all nodes")

@@ -386,6 +386,15 @@ async def _reset_share_group(
     return effects
 
 
+_COUNTED: Final = {
+    "replayed_count": "records that are read again",
+    "skipped_count": "skipped records",
+    "dead_count": "cleared dead letters",
+    "cancelled_count": "cancelled jobs that run again",
+}
+"""What each field of a `ResetEffect` counts."""
+
+
 def _excess(moves: Mapping[TopicPartition, _Move], effects: Mapping[TopicPartition, ResetEffect]) -> str | None:
     """Return a message if a move would do more than its dry run has shown, or else None."""
     for partition, effect in effects.items():
@@ -395,8 +404,9 @@ def _excess(moves: Mapping[TopicPartition, _Move], effects: Mapping[TopicPartiti
             count_max = getattr(shown, name)
             if count_max is not None and count > count_max:
                 return (
-                    f"the group has moved in {partition.topic}-{partition.partition}, so that {name} would be {count} "
-                    f"instead of {count_max}: nothing was changed; repeat the dry run"
+                    f"the group has moved in {partition.topic}-{partition.partition}, so that the number of "
+                    f"{_COUNTED[name]} would be {count} instead of {count_max}: nothing was changed; preview the "
+                    "reset again"
                 )
     return None
 

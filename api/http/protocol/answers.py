@@ -106,12 +106,15 @@ class Error(Answer):
     next_offset: int | UnsetType = UNSET
     """The offset at which a reader can continue."""
     reason: str | UnsetType = UNSET
-    """Why a position does not apply any more. It is the part of `message` that has no advice."""
+    """Why a position does not apply any more, or an ACL or a quota was refused.
+
+    It is the part of `message` that has no advice on fields or options.
+    """
     cause: str | UnsetType = UNSET
     """Why a batch can't be read although it is intact on the disk: `too_large` to decompress, or `malformed`.
 
     For a request that may succeed later, it is the limit that was reached: `overloaded`, `schedule_limit` or
-    `state_limit`.
+    `state_limit`. For a refused ACL or quota, it is what the name seems to mean: a `pattern`, or the `default_quota`.
     """
     topic: str | UnsetType = UNSET
     partition: int | UnsetType = UNSET

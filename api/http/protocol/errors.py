@@ -229,8 +229,15 @@ def from_refusal(refused: RefusedError, *, outcome: Outcome | None = None) -> Ap
     if isinstance(refused, DamagedRangeError):
         return damaged_range_error(refused.message, refused.offset, refused.next_offset)
     if isinstance(refused, FlawedRuleError):
-        return ApiError(400, UNLIKELY_NAME if refused.flaw.is_legal else NEVER_APPLIES, refused.message)
+        return _from_flawed_rule(refused)
     return _from_code(refused, outcome)
+
+
+def _from_flawed_rule(refused: FlawedRuleError) -> ApiError:
+    details = {"reason": refused.reason}
+    if refused.flaw.cause is not None:
+        details["cause"] = refused.flaw.cause
+    return ApiError(400, UNLIKELY_NAME if refused.flaw.is_legal else NEVER_APPLIES, refused.message, details=details)
 
 
 def _from_code(refused: RefusedError, outcome: Outcome | None) -> ApiError:

@@ -247,7 +247,7 @@ async def preview_schedule(context: Context, topic: Topic, query: CronQuery) -> 
     now_ms = context.node.clock.wall_ms()
     check_timing(timing, now_ms)
     times = [date_time(time_ms) or "" for time_ms in next_times(timing, first_time(timing, now_ms))]
-    return SchedulePreview(next_times=times, warnings=warnings_for(line))
+    return SchedulePreview(next_times=times, warnings=warnings_for(line, names_options=False))
 
 
 @route("GET", CLUSTER + "/schedules", "countKraftSchedules", wrapper=limit_fan_out, needs=SEE_TOPICS)

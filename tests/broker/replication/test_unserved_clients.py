@@ -70,4 +70,4 @@ async def test_groups_whose_topic_cannot_be_created_make_the_cluster_not_well(tm
         assert node.health().healthy
         with pytest.raises(RefusedError):
             await node.groups.make_topic()
-        assert "__consumer_offsets cannot be created yet: replication_factor 3" in node.health().reasons[0]
+        assert "__consumer_offsets cannot be created yet: replication factor 3" in node.health().reasons[0]

@@ -33,7 +33,7 @@ def team(source, as_team):
 
 async def test_the_right_to_create_is_enough_to_make_sure_that_a_topic_exists(kraft, source, as_team, team):
     await kraft(source, "acl", "grant", "team", "create", "orders")
-    with pytest.raises(Refused, match="replication_factor"):
+    with pytest.raises(Refused, match="replication factor"):
         await asyncio.to_thread(team.create_topic, "orders", replicas=3, exist_ok=True)
     for _ in range(2):
         await asyncio.to_thread(team.create_topic, "orders", exist_ok=True)

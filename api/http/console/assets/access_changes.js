@@ -20,6 +20,12 @@ import { aclText, limitsText, limitText, quotaOwner, userText, words } from "./r
 const CLUSTER_NAME = "kafka-cluster";
 const MB = 1_000_000;
 const LOCKED_OUT = 40903;
+const LOCKS_OUT =
+  "You would be locked out: afterwards you could no longer administer the cluster. " +
+  "Let another administrator make this change, or confirm it below.";
+const NO_WAY_BACK =
+  "You could not switch access control off again, since no ACL lets you alter the cluster. " +
+  "Make a user an administrator (Add ACL: “all” on “cluster”), and log in as that user.";
 const ADMIN_FILE =
   "If `kraft up` has made this cluster, write the new password to `kraft-data/security/admin-password` too. " +
   "The `kraft` commands on that machine log in with it.";
@@ -34,7 +40,7 @@ async function callUnlessLockedOut(operation, parameters, { body, isAccepted }) 
     return await call(operation, { ...parameters, force: isAccepted || null }, { body });
   } catch (error) {
     if (error.body?.error_code !== LOCKED_OUT) throw error;
-    throw new Question(error.message, { label: "Do it, although it locks me out" });
+    throw new Question(LOCKS_OUT, { label: "Do it, although it locks me out" });
   }
 }
 
@@ -314,7 +320,9 @@ export function setControl(control) {
     fields: element("p", {}, texts[control]),
     changes: () => [changeOf("updateKraftAccessControl", {}, { control })],
     async submit() {
-      await call("updateKraftAccessControl", {}, { body: { control } });
+      await call("updateKraftAccessControl", {}, { body: { control } }).catch((error) => {
+        throw error.body?.error_code === LOCKED_OUT ? new Error(NO_WAY_BACK) : error;
+      });
       return `Access control is set to “${control}”.`;
     },
   });

@@ -7,7 +7,6 @@
 
 import { gistOf, isDestructive, judge, sentenceList, sentencesOf } from "./consequences.js";
 import { element, isPlainClick, show, visible } from "./elements.js";
-import { inConsoleWords } from "./error_words.js";
 import { checkbox, labelled, textInput } from "./form.js";
 import { announce, errorNotice, notice } from "./notices.js";
 import { call } from "./request.js";
@@ -179,7 +178,7 @@ export function openForm({
     show(
       previewed,
       made.content,
-      refusals.length > 0 && notice("bad", sendsInvalid ? refusals[0].message : inConsoleWords(refusals[0].message)),
+      refusals.length > 0 && notice("bad", refusals[0].message),
       sentenceList(sentencesOf(seen)),
       nameIfDestructive !== null && isDestructive(seen) && nameField(nameIfDestructive),
     );

@@ -1,36 +1,26 @@
-// Puts the node's messages into the console's words: they name fields of the API and options of the command.
+// The console's own sentences for the errors whose messages give advice on the API's fields or the command's options.
 //
-// Each pattern is bound to the beginning or the end of a message, so it never changes a name that the message quotes.
+// They are chosen by an error's code and fields. Every other message is shown as it is, and none is taken apart.
 
-const LABELS = new Map([
-  ["topic_name", "Name"],
-  ["partitions_count", "Partitions"],
-  ["replication_factor", "Replicas"],
-  ["partition_id", "Partition"],
-  ["password", "Password"],
-  ["every_s", "Interval"],
+const NEVER_APPLIES = 40005;
+const UNLIKELY_NAME = 40006;
+const NO_ACCESS_CONTROL = 40914;
+const ADVICE_BY_CAUSE = new Map([
+  ["pattern", ": the only patterns are a prefix, such as 'pay-*', and * for all names"],
+  ["default_quota", ": write one exact name, or set the default quota by leaving Name empty"],
 ]);
-const COUNTS = { replayed_count: "Reads again", skipped_count: "Skips", dead_count: "Dead letters" };
-const LITERAL = /add --literal \(literal=true over HTTP\)$/;
-const ENDINGS = [
-  [/run kraft acl enforce report first$/, "choose “Report” at the top of this page first"],
-  [/\(kraft quota set --default, or a name of null\)$/, "by leaving Name empty"],
-  [/write '([^']*)' with the pattern type PREFIXED$/, "write '$1*'"],
-  [/such as 'pay-' with the pattern type PREFIXED, and \* for all names$/, "such as 'pay-*', and * for all names"],
-  [/write (\* with the pattern type LITERAL|the LITERAL \*)$/, "write *"],
-  [/use kraft with --force \(force=true over HTTP\)$/, "confirm it below"],
-  [/\(`kraft acl grant NAME admin`\)(, and log in as that user)$/, "(Add ACL: “all” on “cluster”)$1"],
-  [/set it for the default broker \(--entity-default\), not for broker \d+ alone$/, "choose “All nodes”"],
-  [/write every_s=\d+ \(--every (\d+s)\)\.$/, "choose “At an interval”, with $1."],
-  [
-    /so that (\w+) would be (\d+ instead of \d+): nothing was changed; repeat the dry run$/,
-    (_, name, counts) => `so that “${COUNTS[name] ?? name}” would be ${counts}: nothing was changed; check it again`,
-  ],
-];
 
-export function inConsoleWords(message) {
-  const labelled = message.replace(/^(\w+):? /, (start, name) => (LABELS.has(name) ? `${LABELS.get(name)}: ` : start));
-  const [advice, literal] = labelled.split(/(; if you mean exactly that name, [^;]*)$/);
-  const worded = ENDINGS.reduce((text, [pattern, words]) => text.replace(pattern, words), advice);
-  return worded + (literal ?? "").replace(LITERAL, "tick “Match literally”");
+/** Returns what to show for the body of an error. */
+export function inConsoleWords({ error_code, message = "", reason = message, cause }) {
+  const flaw = reason + (ADVICE_BY_CAUSE.get(cause) ?? "");
+  switch (error_code) {
+    case NEVER_APPLIES:
+      return flaw;
+    case UNLIKELY_NAME:
+      return `${flaw}; if you mean exactly that name, tick “Match literally”`;
+    case NO_ACCESS_CONTROL:
+      return "the cluster has no access control, so this ACL would do nothing: choose “Report” at the top of this page first";
+    default:
+      return message;
+  }
 }

@@ -23,7 +23,7 @@ export const login = createStore({ user: null, refusal: null, ...JSON.parse(sess
 /** What the API answered instead, in the console's words; `status` is 0 if no node answered. */
 export class RequestError extends Error {
   constructor(status, body) {
-    super(inConsoleWords(body.message ?? ""));
+    super(inConsoleWords(body));
     this.name = "RequestError";
     this.status = status;
     this.body = body;

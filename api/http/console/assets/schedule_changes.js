@@ -3,7 +3,6 @@
 import { changeOf } from "./consequences.js";
 import { openForm, Question } from "./dialog.js";
 import { element, field, select } from "./elements.js";
-import { inConsoleWords } from "./error_words.js";
 import { columns, nameInput, requiredSelect, showField, textInput } from "./form.js";
 import { exactDuration, timeOfInput, timeZone, zonedTime } from "./format.js";
 import { fieldsOf } from "./json_text.js";
@@ -105,7 +104,7 @@ export function createSchedule(topic) {
       return { content: notice("warning", "This time has passed."), plan: null };
     if (!plan.cron) return { content: null, plan };
     const { next_times, warnings } = await read("previewKraftSchedule", { topic, ...plan });
-    return { content: [timesField(next_times), warnings.map((text) => notice("warning", inConsoleWords(text)))], plan };
+    return { content: [timesField(next_times), warnings.map((text) => notice("warning", text))], plan };
   }
 
   async function submit(plan, { isAccepted }) {

@@ -93,7 +93,7 @@ async def test_too_few_brokers_for_the_copies_that_were_asked_for(tmp_path, sett
         answer = await client.ask(ApiKey.FIND_COORDINATOR, FindCoordinatorRequest(coordinator_keys=["g"]))
         (found,) = answer.coordinators
         assert found.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
-        assert "replication_factor 3" in found.error_message
+        assert "replication factor 3" in found.error_message
         assert None is made.nodes[0].node.image.topic("__consumer_offsets"), "never fewer copies"
         client.close()
 
