@@ -45,6 +45,8 @@ def partitions_for_keys(keys: Sequence[bytes], partitions: int) -> list[int]:
     """Return the partition for each key, like `partition_for_key` but faster for many keys."""
     if partitions == 1:
         return [0] * len(keys)
+    if len(keys) < TOGETHER_MIN:
+        return [partition_for_key(key, partitions) for key in keys]
     lengths = list(map(len, keys))
     by_length: dict[int, list[bytes]] = {length: [] for length in set(lengths)}
     if len(by_length) == 1:
