@@ -23,6 +23,7 @@ from api.http.atomic import transactional_ids
 from archive import opening
 from broker import steps
 from cli.client import concurrent_requests
+from cli.client.command_session import CommandSession
 from kraft import threaded_quorum
 from kraft.files.disk import PosixDisk
 from kraft.peers.transport import PeerTransport
@@ -118,6 +119,10 @@ def _connect(address: tuple[str, int], timeout_s: float, *_: Any) -> ProgramSock
     return ProgramSocket(program, address[1], timeout_s)
 
 
+async def _send_nothing_early(*_: Any, **__: Any) -> None:
+    """The command then sends each read when it needs the answer."""
+
+
 @contextlib.contextmanager
 def simulated_system(loop: VirtualLoop, seed: int, store_at: Callable[[str], Any]) -> Iterator[None]:
     """`store_at` returns the store that stands for a folder."""
@@ -145,6 +150,7 @@ def simulated_system(loop: VirtualLoop, seed: int, store_at: Callable[[str], Any
             (async_runtime, "monotonic_with_sleep", loop.time),
             (concurrent_requests, "AT_ONCE_MAX", 1),  # a program has only one thread
             (requester, "may_race", lambda _call: False),  # for the same reason
+            (CommandSession, "send_early", _send_nothing_early),  # and again
             (signal, "signal", _in_programs(lambda *_: None, signal.signal)),
             (aiohttp, "TCPConnector", _Connector),
             (async_runtime, "_NotingConnector", _Connector),
