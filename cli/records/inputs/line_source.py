@@ -27,7 +27,9 @@ NEWLINE: Final = b"\n"
 BINARY_DELIMITER_BYTES_MIN: Final = 4
 """A delimiter of this length hardly occurs by chance, so the records may be compressed or binary files."""
 _BLOCK_LINES: Final = 500
-"""How many lines are parsed at once. An unusual line makes only its own block slow."""
+"""How many lines are parsed at once."""
+_SMALL_BLOCK_LINES: Final = 12
+"""A block with an unusual line is parsed again in blocks of this size, so that few lines are parsed singly."""
 
 
 class Parser(Protocol):
@@ -228,9 +230,14 @@ def _parse(parser: Parser, first_number: int, texts: list[bytes]) -> Iterator[In
         return
     lines: list[Line] = []
     try:
-        for number, text in enumerate(texts, first_number):
-            if (line := parser.parse(number, text)) is not None:
-                lines.append(line)
+        for start in range(0, len(texts), _SMALL_BLOCK_LINES):
+            some = texts[start : start + _SMALL_BLOCK_LINES]
+            if (block := parser.parse_block(first_number + start, some)) is not None:
+                lines += block
+                continue
+            for number, text in enumerate(some, first_number + start):
+                if (line := parser.parse(number, text)) is not None:
+                    lines.append(line)
     except Failure:
         yield InputRun.of(lines)
         raise

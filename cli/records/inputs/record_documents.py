@@ -11,12 +11,10 @@ import binascii
 import json
 import re
 from collections.abc import Callable, Collection, Sequence
-from operator import attrgetter
-from types import NoneType
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct
 
 from cli.records.inputs.key_partitions import SplitKeysFailure
 from cli.records.inputs.line_runs import InputRun, Line
@@ -205,21 +203,33 @@ def _usual_documents(texts: list[bytes]) -> list[_UsualDocument] | None:
 
 
 def _contents(name: str, found: list[Any], texts: list[bytes]) -> Sequence[bytes | None] | None:
-    """Return the bytes of the keys or values that were `found` in these lines, or None if one is encoded."""
-    kinds = set(map(type, found))
-    if kinds == {str}:
+    """Return the bytes of the keys or values that were `found` in these lines, or None if one needs `_parse`."""
+    if set(map(type, found)) == {str}:
         return list(map(str.encode, found))
-    if kinds <= {str, NoneType, UnsetType}:
-        return [content.encode() if isinstance(content, str) else None for content in found]
-    if any(_is_typed(content) or _is_base64(content) for content in found):
-        return None
     contents: list[bytes | None] = []
-    for content, spelling in zip(found, map(attrgetter(name), map(_decode_spellings, texts)), strict=True):
+    for content, text in zip(found, texts, strict=True):
         if isinstance(content, str):
             contents.append(content.encode())
+        elif content is None or content is UNSET:
+            contents.append(None)
+        elif _is_typed(content):
+            return None
+        elif not _is_base64(content):
+            contents.append(bytes(getattr(_decode_spellings(text), name)))
+        elif (binary := _plain_binary(content["base64"])) is not None:
+            contents.append(binary)
         else:
-            contents.append(None if content is None or content is UNSET else bytes(spelling))
+            return None
     return contents
+
+
+def _plain_binary(text: Any) -> bytes | None:
+    """Return the bytes that a text spells in base64, or None if it is invalid or they may begin with a schema id."""
+    try:
+        content = _from_base64("", text)
+    except ValueError:
+        return None
+    return None if content is None or content.startswith(b"\0") else content
 
 
 def _text_headers(headers: Sequence[_TextHeader]) -> tuple[tuple[str, bytes | None], ...]:

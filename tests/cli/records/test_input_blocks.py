@@ -58,6 +58,7 @@ FAULTS = {
     '{"value":"a","timestamp":1700000000}': "timestamp 1700000000 looks like seconds",
     '{"value":"a","partition_id":-1}': "partition_id must be a whole number",
     '{"value":{"type":"STRING","data":"a","size":9}}': "value is only the beginning",
+    '{"value":{"base64":"!"}}': "value is not valid base64",
     '{"key":"a"}': "value is missing",
 }
 
