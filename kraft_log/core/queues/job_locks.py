@@ -45,8 +45,6 @@ LAST_VERDICTS_S: Final = 30.0
 """The longest time for which a stopping worker keeps trying to send its last verdicts."""
 ACCEPT_WAIT_S: Final = 0.05
 """The longest time for which an accept waits to share a request with the next jobs."""
-RENEWAL_WAIT_S: Final = 0.02
-"""How long free slots wait for the first renewal of other jobs. If it takes longer, the CPU is not the limit anyway."""
 ATTEMPT_S_MIN: Final = 1.0
 ATTEMPT_S_MAX: Final = 5.0
 
@@ -99,11 +97,6 @@ class HeldJob(Struct, eq=False):
         """Whether the job was started and has not ended."""
         return self.verdict is None and self.started_s is not None
 
-    @property
-    def awaits_renewal(self) -> bool:
-        """Whether the job's first renewal has had no outcome yet."""
-        return not (self.renewal_due_s or self.is_troubled or self.verdict) and self.job.has_lock
-
 
 def attempt_s_for(jobs: list[HeldJob]) -> float:
     """Return how long a request about these jobs may take, so that a second attempt comes before their locks expire."""
@@ -144,7 +137,6 @@ class JobLocks:
         self._starting = new_mutex()
         self._jobs: dict[str, HeldJob] = {}
         self._has_news = session.runtime.signal()
-        self._first_renewals_ended = session.runtime.signal()
         self._asleep_until_s = math.inf
         self._is_closed = False
         self._retries: dict[tuple[str, int], Background[None]] = {}
@@ -191,15 +183,6 @@ class JobLocks:
         if outcomes.failures or any(held.renewal_due_s < self._asleep_until_s for held in jobs):
             self.wake()
 
-    async def wait_for_first_renewals(self) -> None:
-        """Wait until no job waits for the outcome of its first renewal, but for at most `RENEWAL_WAIT_S`."""
-        deadline_s = monotonic() + RENEWAL_WAIT_S
-        while (left_s := deadline_s - monotonic()) > 0:
-            self._first_renewals_ended.clear()
-            if not any(held.awaits_renewal for held in self.held_jobs()):
-                return
-            await self._first_renewals_ended.wait(left_s)
-
     def _start_waiting(self, jobs: list[HeldJob]) -> bool:
         """Pass the jobs that wait for their start to `start_jobs`, and return whether there were any."""
         with self._starting:
@@ -236,8 +219,6 @@ class JobLocks:
             if is_closed and not jobs:
                 break
             has_waiting = self._start_waiting(jobs)
-            if has_waiting and not any(held.awaits_renewal for held in jobs):
-                self._first_renewals_ended.set()
             if is_closed and not any(held.is_running for held in jobs):
                 give_up_s = min(give_up_s, now_s + min(LAST_VERDICTS_S, self._session.timeout_s))
             else:

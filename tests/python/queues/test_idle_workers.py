@@ -1,4 +1,4 @@
-"""A job that reaches a waiting worker starts without a detour, and loses no delivery if that worker is dead (Q7)."""
+"""A job that reaches a waiting worker loses no delivery if that worker is dead (Q7)."""
 
 import threading
 from contextlib import closing
@@ -6,7 +6,6 @@ from contextlib import closing
 import pytest
 from yarl import URL
 
-from kraft_log.core.queues import job_locks
 from tests.python.harness.both_clients import configure
 from tests.python.harness.watching_proxy import WatchingProxy
 from tests.waiting import wait_until
@@ -33,50 +32,6 @@ def waiting_acquires(proxy):
 
 def has_idle_job(exchange):
     return [record["offset"] for record in (exchange.response or {}).get("records", [])] == [1]
-
-
-def renews_idle_job(proxy, exchange):
-    receipts = [other.response["records"][0]["receipt"] for other in proxy.exchanges if has_idle_job(other)]
-    return bool(receipts) and exchange.request.get("renew") == receipts
-
-
-def test_the_next_acquire_follows_the_first_renewal_while_the_job_runs(connect, proxy, topic, monkeypatch):
-    monkeypatch.setattr(job_locks, "RENEWAL_WAIT_S", 60)
-    stop = threading.Event()
-    counts = []
-
-    def count_acquires(exchange):
-        if renews_idle_job(proxy, exchange):
-            counts.append(len(waiting_acquires(proxy)))
-
-    def handle(job):
-        if job.text == "idle":
-            try:
-                wait_until(lambda: len(waiting_acquires(proxy)) == 2, timeout_s=20)
-            finally:
-                stop.set()
-
-    proxy.on_response = count_acquires
-    assert connect(proxy.address).work(topic, handle, group=topic, concurrency=4, stop=stop).accepted == 2
-    assert counts[0] == 1
-
-
-def test_a_slow_renewal_does_not_hold_up_the_next_acquire(connect, proxy, topic):
-    stop = threading.Event()
-    renewals = []
-
-    def hold_renewal(exchange):
-        if renews_idle_job(proxy, exchange):
-            renewals.append(exchange)
-            wait_until(lambda: len(waiting_acquires(proxy)) == 2, timeout_s=20)
-
-    def handle(job):
-        if job.text == "idle":
-            stop.set()
-
-    proxy.on_response = hold_renewal
-    assert connect(proxy.address).work(topic, handle, group=topic, concurrency=4, stop=stop).accepted == 2
-    assert len(renewals) == 1
 
 
 @pytest.mark.ci

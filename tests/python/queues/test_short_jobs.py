@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from kraft_log import AsyncClient
-from kraft_log.core.queues import job_locks
+from kraft_log.core.queues import job_locks, worker
 from kraft_log.core.queues.acquire_size import AcquireSize
 from tests.python.harness.both_clients import configure
 from tests.python.harness.refusing_proxy import RefusingProxy
@@ -25,7 +25,7 @@ async def test_a_worker_fills_all_slots_in_one_request_although_its_first_job_ca
         pass
 
     monkeypatch.setattr(AcquireSize, "note", note_count)
-    monkeypatch.setattr(job_locks, "RENEWAL_WAIT_S", 5)
+    monkeypatch.setattr(worker, "RENEWAL_WAIT_S", 5)
     async with AsyncClient(kraft_cluster.http_servers) as kraft:
         await kraft.send_many(topic, range(160))
         await kraft.work(topic, do_nothing, group=topic, concurrency=8, drain="ready")
