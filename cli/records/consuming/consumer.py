@@ -187,7 +187,7 @@ class TopicConsumer:
         if self._reading.partitions is None and self._span.until is None and time.monotonic() >= self._count_due_s:
             self._add_new_partitions()
         behind = self._positions.behind
-        # A backlog is read for a round of pages. Nothing is asked for beyond it, because other topics may come next.
+        # A backlog is read for a round of pages. If other topics come next, nothing is asked for beyond that round.
         for later_count in reversed(range(max(AT_ONCE_MAX, len(behind)))):
             try:
                 parts = run(self._pager.next_page(wait_ms, max_records, only))
@@ -199,7 +199,8 @@ class TopicConsumer:
             has_more = bool(behind) if only is None else only in behind
             continues = has_more and (max_records is None or max_records > 0)
             if continues:
-                run(self._pager.ask_ahead(later_count, max_records, only))
+                pages_max = later_count if len(self._reading.topics) > 1 else AT_ONCE_MAX
+                run(self._pager.ask_ahead(pages_max, max_records, only))
             yield from filter(None, map(self._records_of, parts))
             if not continues:
                 return
