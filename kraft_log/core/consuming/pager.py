@@ -8,7 +8,7 @@ While the caller works on a page, the next request is already at the node. It ch
 and only a success counts. So an error comes after the earlier records, and is never an outdated one. A far cluster is
 asked for larger pages, and for several pages at a time.
 
-Invariant: the records of a partition come in their order, and the pager skips none. It raises if the topic is recreated
+Invariant (X1): a partition's records come in their order, and the pager skips none. It raises if the topic is recreated
 or another cluster's, and has a node check the `Bookmark` whenever a response shows a new log loss (S17).
 """
 
