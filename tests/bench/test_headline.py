@@ -203,6 +203,27 @@ def test_each_figure_goes_only_to_its_own_table():
     assert last_lines == {"failover": "| a queue | 0.4 s | 12 s |", "request-sizes": "| 64 | 90 µs |"}
 
 
+def test_the_promises_of_a_load_of_writes_share_one_line_of_the_readme():
+    def rates(promise, kraft, kafka, ratio, jit_share=0.0):
+        spread = f"**{ratio}** (0.1 to 9)"
+        return Figure(measure="Java", promise=promise, kraft=kraft, kafka=kafka, ratio=spread, jit_share=jit_share)
+
+    tables = tables_of(
+        rates("both fsync", "30 MB/s", "10 MB/s", 3),
+        rates("neither fsyncs", "1,200 MB/s", "1,500 MB/s", 0.8, jit_share=0.2),
+        Figure(measure="a consumer", kraft="6 MB/s", kafka="7 MB/s"),
+    )
+    assert tables["readme"].split("\n\n")[1:] == [
+        (
+            "| writes of one producer, Kraft vs Kafka 4.4.0 | both fsync | neither fsyncs |\n"
+            "| --- | --- | --- |\n"
+            "| Java | **3**: 30 vs 10 MB/s | **0.8**: 1,200 vs 1,500 MB/s, while its JVM was still compiling |"
+        ),
+        "| measure | Kraft | Kafka 4.4.0 |\n| --- | --- | --- |\n| a consumer | 6 MB/s | 7 MB/s |",
+    ]
+    assert "| Java; both fsync | 30 MB/s | 10 MB/s | **3** (0.1 to 9) |" in tables["details"]
+
+
 def test_a_page_without_its_place_keeps_all_pages_unchanged(bench):
     (bench.project / "docs/operate/tuning.md").write_text("rewritten")
     with pytest.raises(SystemExit, match=r"tuning\.md must have one place"):

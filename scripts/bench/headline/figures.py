@@ -17,6 +17,8 @@ class Figure(msgspec.Struct, frozen=True, kw_only=True):
 
     table: TableName = "readme"
     measure: str
+    promise: str = ""
+    """For a rate of writes, who fsyncs. The README has the figures of one `measure` in one line, by their promises."""
     kraft: str
     kafka: str = ""
     ratio: str = ""

@@ -27,7 +27,7 @@ def tables(results: Results, order: Sequence[str]) -> dict[TableName, str]:
     for figure in figures:
         if figure.table in {"readme", "details"}:
             lines["details"].append(_detailed_line(figure, kafka))
-        if figure.table == "readme":
+        if figure.table == "readme" and not figure.promise:
             lines["readme"].append({"measure": figure.measure, "Kraft": figure.kraft, kafka: _kafka_cell(figure)})
         elif figure.table == "failover":
             lines["failover"].append({"what pauses": figure.measure, "Kraft": figure.kraft, kafka: _kafka_cell(figure)})
@@ -35,8 +35,23 @@ def tables(results: Results, order: Sequence[str]) -> dict[TableName, str]:
             lines["request-sizes"].append(
                 {"records in a request": figure.measure, "CPU time of a record": figure.kraft}
             )
+    texts = {name: [markdown(own)] for name, own in lines.items() if own}
+    if writes := _write_lines(figures, kafka):
+        texts["readme"] = [markdown(writes), *texts.get("readme", ())]
     caption = f"Release {results.release} on {results.machine}:"
-    return {name: f"{caption}\n\n{markdown(own)}" for name, own in lines.items() if own}
+    return {name: "\n\n".join([caption, *own]) for name, own in texts.items()}
+
+
+def _write_lines(figures: Sequence[Figure], kafka: str) -> list[Line]:
+    """Return a line for each load of writes, with a cell for each promise."""
+    lines: dict[str, Line] = {}
+    for figure in figures:
+        if figure.promise:
+            line = lines.setdefault(figure.measure, {f"writes of one producer, Kraft vs {kafka}": figure.measure})
+            kraft_rate = figure.kraft.split()[0]  # the unit follows Kafka's rate
+            ratio = figure.ratio.split()[0]  # only the results have the range of the rounds
+            line[figure.promise] = f"{ratio}: {kraft_rate} vs {_kafka_cell(figure)}"
+    return list(lines.values())
 
 
 def _kafka_cell(figure: Figure) -> str:
@@ -46,7 +61,7 @@ def _kafka_cell(figure: Figure) -> str:
 def _detailed_line(figure: Figure, kafka: str) -> Line:
     compilers = "" if figure.jit_share is None else f"{figure.jit_share:.0%}"
     return {
-        "measure": figure.measure,
+        "measure": f"{figure.measure}; {figure.promise}" if figure.promise else figure.measure,
         "Kraft": figure.kraft,
         kafka: figure.kafka,
         "ratio": figure.ratio,

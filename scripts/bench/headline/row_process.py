@@ -19,7 +19,8 @@ from scripts.bench.peers.processes import KILL_S_MAX, wait_or_kill
 COMMAND: Final = (sys.executable, "-m", __name__)
 ROW_S_MAX: Final = 600
 """Without the warm-ups."""
-WARM_UPS_MAX: Final = 3
+WARM_UPS_MAX: Final = 6
+"""A row of writes warms Kafka up for three loads, each with and without an fsync."""
 CLEANUP_S_MAX: Final = 60
 """For a row to stop its servers after SIGTERM."""
 FOLDER_VARIABLE: Final = "BENCH_ROW_FOLDER"

@@ -7,11 +7,14 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final, NamedTuple
 
+from msgspec import structs
+
 from scripts.bench import http, small_requests, wrk
 from scripts.bench.failover import clients, kills
-from scripts.bench.headline.figures import Figure
+from scripts.bench.headline.figures import Figure, TableName
 from scripts.bench.nodes import KRAFT, Node
 from scripts.bench.peers import rows as peers
+from scripts.bench.peers import write_rows
 from scripts.bench.peers.comparison import MIB, Row, Taken, jit_share, line_of, number_text, take_rounds
 from scripts.bench.peers.pump import fail
 from scripts.bench.peers.servers import Servers, temporary_servers
@@ -22,6 +25,8 @@ from scripts.bench.steady.latency import Run, percentiles_ms, through_server
 BATCHES_IN_FLIGHT: Final = 4
 READ_BATCHES: Final = 200
 STEADY_PER_S: Final = 10_000
+PROMISES: Final = {"both fsync": (True, True), "neither fsyncs": (False, False), "each with its default": (True, False)}
+"""Whether Kraft and Kafka fsync before they acknowledge a write."""
 PAUSING_CLIENTS: Final = {
     clients.HTTP: "writes over HTTP, through a surviving node",
     clients.PLAIN: "writes with librdkafka",
@@ -37,6 +42,8 @@ class Plan(NamedTuple):
     """How long the rows measure."""
 
     rounds: int = 9
+    write_rounds: int = 5
+    """The rows of writes have fewer rounds, because each round has four sides."""
     round_s: float = 3
     warm_up_s: float = 240
     """The longest warm-up of a Kafka whose figure includes its compilers. It ends as soon as Kafka is warm."""
@@ -50,7 +57,15 @@ class Plan(NamedTuple):
 
 
 TRIAL: Final = Plan(
-    rounds=1, round_s=0.5, warm_up_s=1, cpu_warm_up_s=0.3, steady_s=1, idle_s=1, kraft_kills=1, kafka_kills=2
+    rounds=1,
+    write_rounds=1,
+    round_s=0.5,
+    warm_up_s=1,
+    cpu_warm_up_s=0.3,
+    steady_s=1,
+    idle_s=1,
+    kraft_kills=1,
+    kafka_kills=2,
 )
 """The second kill of Kafka follows a restart, which the first does not try."""
 
@@ -109,7 +124,7 @@ def http_reads(plan: Plan) -> list[Figure]:
 def log_lines(plan: Plan) -> list[Figure]:
     with ExitStack() as stack:
         rate = _batch_rate(_http_node(stack, plan).one[0], http.lines_case("batches"), plan)
-    return [Figure(measure="log lines on `/lines`, 1,000 in a request", kraft=f"{rate} /s")]
+    return [Figure(table="details", measure="log lines on `/lines`, 1,000 in a request", kraft=f"{rate} /s")]
 
 
 # --- Rounds in turns with Kafka --------------------------------------------------------------------------------------
@@ -121,12 +136,9 @@ def _rounds(row: Row, plan: Plan) -> list[tuple[Taken, Taken]]:
     return [(ours, theirs) for ours, theirs in taken]
 
 
-def beside_kafka(make_row: Callable[[Servers], Row], measure: str, plan: Plan) -> list[Figure]:
-    with temporary_servers(plan.directory) as servers, servers.of_row:
-        row = make_row(servers)
-        pairs = _rounds(row, plan)
+def _figure(row: Row, pairs: Sequence[tuple[Taken, Taken]], measure: str) -> Figure:
     line = line_of(row, row.sides[1], pairs)
-    figure = Figure(
+    return Figure(
         measure=measure,
         kraft=line["Kraft"],
         kafka=line["the other"],
@@ -135,13 +147,48 @@ def beside_kafka(make_row: Callable[[Servers], Row], measure: str, plan: Plan) -
         jit_share=jit_share([theirs for _, theirs in pairs]),
         leaves_compiler_out=row.shows_cpu_time,
     )
-    return [figure]
+
+
+def beside_kafka(
+    make_row: Callable[[Servers], Row], measure: str, plan: Plan, *, table: TableName = "readme"
+) -> list[Figure]:
+    with temporary_servers(plan.directory) as servers, servers.of_row:
+        row = make_row(servers)
+        return [structs.replace(_figure(row, _rounds(row, plan), measure), table=table)]
+
+
+def writes(nodes: int, plan: Plan) -> list[Figure]:
+    """Measure all loads of writes on the same servers, so that Kafka needs only one long warm-up."""
+    figures = []
+    with temporary_servers(plan.directory) as servers:
+        for load in write_rows.LOADS.values():
+            if load.nodes == nodes:
+                with servers.of_row:
+                    figures += _by_promise(load, servers, plan)
+    return figures
+
+
+def _by_promise(load: write_rows.WriteLoad, servers: Servers, plan: Plan) -> list[Figure]:
+    """Let four topics take turns: one with an fsync and one without, on each of the two systems."""
+    sides = {
+        (server.name, fsyncs): write_rows.write_side(load, servers, server, fsyncs=fsyncs)
+        for fsyncs in (True, False)
+        for server in write_rows.servers_for(load, servers)
+    }
+    row = Row(title=load.title, unit="MB/s", sides=list(sides.values()))
+    taken = take_rounds(row, rounds=plan.write_rounds, seconds=plan.round_s, warm_up_s=plan.warm_up_s / load.nodes)
+    rounds = [dict(zip(sides, samples, strict=True)) for samples in taken]
+    figures = []
+    for promise, (kraft_fsyncs, kafka_fsyncs) in PROMISES.items():
+        pairs = [(samples["Kraft", kraft_fsyncs], samples["Kafka", kafka_fsyncs]) for samples in rounds]
+        figures.append(structs.replace(_figure(row, pairs, load.title), promise=promise))
+    return figures
 
 
 def compacted(plan: Plan) -> list[Figure]:
     """It has fewer rounds, because each also waits for the cleaners."""
     measure = "CPU time of a keyed log line on a compacted topic, on three secure nodes"
-    return beside_kafka(peers.compacted, measure, plan._replace(rounds=min(plan.rounds, 5)))
+    return beside_kafka(peers.compacted, measure, plan._replace(rounds=min(plan.rounds, 5)), table="details")
 
 
 def request_sizes(plan: Plan) -> list[Figure]:
@@ -159,7 +206,8 @@ def memory(plan: Plan) -> list[Figure]:
         both = servers.single
         time.sleep(plan.idle_s)
         idle_bytes = [server.memory_bytes() for server in both]
-        pairs = _rounds(peers.library_writes(servers), plan._replace(rounds=3))
+        with servers.of_row:
+            pairs = _rounds(peers.ONE_NODE["library-writes"](servers), plan._replace(rounds=3))
         # A reading between two rounds would miss the buffers that a server has freed by then.
         peak_bytes = [server.peak_memory_bytes() for server in both]
 
@@ -241,17 +289,18 @@ def failover(plan: Plan) -> list[Figure]:
 
 
 ROWS: Final[Mapping[str, Callable[[Plan], list[Figure]]]] = {
+    "writes-1": partial(writes, 1),
+    "writes-3": partial(writes, 3),
     "http-writes": http_writes,
     "http-reads": http_reads,
     "lines": log_lines,
-    "library-writes": partial(beside_kafka, peers.library_writes, "one librdkafka producer"),
     "library-reads": partial(beside_kafka, peers.library_reads, "one librdkafka consumer"),
-    "java-writes": partial(beside_kafka, peers.java_writes, "one Java producer"),
     "backlog": partial(beside_kafka, peers.backlog_reader, "the read of a backlog in 32 partitions"),
     "keyed-groups": partial(
         beside_kafka,
         peers.keyed_groups,
         "CPU time of a record on three secure nodes, with four keyed producers, transactions and two groups",
+        table="details",
     ),
     "compacted": compacted,
     "latency": latency,

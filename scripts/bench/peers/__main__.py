@@ -21,7 +21,7 @@ from typing import Final
 from scripts.bench.nodes import KRAFT
 from scripts.bench.peers.comparison import WARM_UP_S_MAX, Line, compare, markdown
 from scripts.bench.peers.processes import AbsentError
-from scripts.bench.peers.rows import ONE_NODE, ROW_NAMES, SECURE_NODES, Rows
+from scripts.bench.peers.rows import ROW_GROUPS, ROW_NAMES, Rows
 from scripts.bench.peers.servers import temporary_servers
 
 LEGEND: Final = """\
@@ -44,6 +44,11 @@ def options() -> argparse.Namespace:
     )
     parser.add_argument("--directory", help="folder for temporary data (default: the system's temporary folder)")
     parser.add_argument("--against", metavar="PATH", type=Path, help="another checkout, with its own .venv")
+    parser.add_argument(
+        "--fsync",
+        action=argparse.BooleanOptionalAction,
+        help="whether both sides of the rows of writes fsync (default: Kraft does, and Kafka does not)",
+    )
     chosen = parser.parse_args()
     if chosen.against and not (chosen.against / ".venv/bin/kraft").is_file():
         parser.error(f"{chosen.against} has no .venv/bin/kraft: run scripts/build there")
@@ -59,7 +64,7 @@ def measure(rows: Rows, chosen: argparse.Namespace) -> list[Line]:
     """The lines of the chosen rows among these."""
     wanted = [name for name in rows if name in chosen.rows]
     lines: list[Line] = []
-    with temporary_servers(chosen.directory, against=chosen.against) as servers:
+    with temporary_servers(chosen.directory, against=chosen.against, fsyncs=chosen.fsync) as servers:
         for name in wanted:
             print(f"bench: {name} ...", file=sys.stderr, flush=True)
             with servers.of_row:
@@ -74,7 +79,7 @@ def main() -> None:
     chosen = options()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("bench: ended by a signal"))  # so that the servers end too
     try:
-        lines = measure(ONE_NODE, chosen) + measure(SECURE_NODES, chosen)
+        lines = [line for rows in ROW_GROUPS for line in measure(rows, chosen)]
     except AbsentError as absent:
         sys.exit(f"bench: Kafka's jars are missing; get them {absent}")
     today = dt.datetime.now(tz=dt.UTC).date()
@@ -83,6 +88,8 @@ def main() -> None:
     times = f"--seconds {chosen.seconds:g} --rounds {chosen.rounds} --warm-up {chosen.warm_up:g}"
     if chosen.against:
         times += f" --against {chosen.against}"
+    if chosen.fsync is not None:
+        times += " --fsync" if chosen.fsync else " --no-fsync"
     print(f"`python -m scripts.bench.peers {times}`, {version.strip()}.\n")
     print(markdown(lines))
     print(f"\n{LEGEND.format(rounds=chosen.rounds)}")

@@ -11,13 +11,14 @@ from uuid import UUID
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
+from msgspec import structs
 
 from scripts.bench.kafka_producer import PRODUCE_VERSION, Leaders, check, produce_request
 from scripts.bench.peers.processes import Server
 from scripts.bench.peers.pump import TIMEOUT_S, EqualFrames, Work, connect, fail, pump, receive
 from wire.connection import ClientConnection
 from wire.messages import ApiKey
-from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from wire.record_batch import RecordBatch, build_batch, iterate_batches
 from wire.schema import Message as WireMessage
 
@@ -25,6 +26,8 @@ MIB: Final = 1 << 20
 FETCH_WAIT_MS: Final = 20_000
 KEPT_BYTES: Final = 1 << 28
 NEVER: Final = 2**63 - 1
+LIBRARY_VALUE_BYTES: Final = 1024
+SERVED_S_MAX: Final = 60
 FETCH_VERSION: Final = 17
 PRODUCE_POSITIONS: Final = (0, 1, 2, 3, 31, 32)
 """The size of the answer and the error code of its partition."""
@@ -45,6 +48,35 @@ def create_topic(server: Server, name: str, *, partitions: int = 1, replicas: in
             return name
         time.sleep(0.05)
     raise SystemExit(f"bench: topic {name} of {server.name} has no leader")
+
+
+def wait_until_served(server: Server, topic: str) -> None:
+    """Wait until the leader of each partition of an empty topic serves it.
+
+    Kafka names leaders before they have opened their logs. If one of them refuses the first batch of Java's producer
+    and then takes the second, it refuses the first until that expires.
+    """
+    leaders = Leaders(("127.0.0.1", server.port), topic)
+    deadline_s = time.monotonic() + SERVED_S_MAX
+    for (_, port), partitions in leaders.partitions.items():
+        request = structs.replace(fetch_request(leaders.topic_id, dict.fromkeys(partitions, 0)), max_wait_ms=0)
+        while not _serves_all(port, request):
+            if time.monotonic() > deadline_s:
+                fail(f"the leaders of topic {topic} of {server.name} do not serve it after {SERVED_S_MAX} s")
+            time.sleep(0.05)
+
+
+def _serves_all(port: int, request: FetchRequest) -> bool:
+    with connect(port) as connection:
+        _, answer = ask(connection, ApiKey.FETCH, FETCH_VERSION, request)
+    assert isinstance(answer, FetchResponse), answer
+    codes = [partition.error_code for topic in answer.responses for partition in topic.partitions]
+    return bool(codes) and not any(codes)
+
+
+def delete_topic(server: Server, name: str) -> None:
+    admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{server.port}"})
+    admin.delete_topics([name])[name].result(timeout=120)
 
 
 def batch_of(records: int, value_bytes: int) -> bytes:
@@ -115,7 +147,7 @@ def produce_by_library(server: Server, topic: str, *, seconds: float) -> Work:
     reports = {"delivery.report.only.error": True, "on_delivery": on_delivery}
     producer = Producer({"bootstrap.servers": f"127.0.0.1:{server.port}", **reports})
     producer.list_topics(topic, timeout=TIMEOUT_S)  # so that the time does not include connecting
-    value = os.urandom(1024)
+    value = os.urandom(LIBRARY_VALUE_BYTES)
     sent = 0
     began_s = time.perf_counter()
     while time.perf_counter() - began_s < seconds:

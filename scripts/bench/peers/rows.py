@@ -12,11 +12,10 @@ from scripts.bench.peers.kafka_loads import MIB, NEVER, batch_of, create_topic
 from scripts.bench.peers.processes import Server
 from scripts.bench.peers.pump import Work
 from scripts.bench.peers.servers import Servers
+from scripts.bench.peers.write_rows import LOADS, write_row
 from scripts.bench.report import bound
 
 KIB: Final = 1024
-JAVA_WARM_UP_S: Final = 3
-"""For the JVM of the client, whose compilers would otherwise slow the first rounds."""
 
 
 def _per_s(load: Callable[..., Work], bytes_each: float | None = None) -> Callable[[float], Measured]:
@@ -27,28 +26,6 @@ def _per_s(load: Callable[..., Work], bytes_each: float | None = None) -> Callab
         return Measured(amount / took_s * (1 if bytes_each is None else bytes_each / 1e6), amount)
 
     return run
-
-
-def library_writes(servers: Servers) -> Row:
-    sides = []
-    for server in servers.single:
-        load = partial(kafka_loads.produce_by_library, server, create_topic(server, "library-writes"))
-        sides.append(Side(server=server, run=_per_s(load, KIB), syncs=server.name == "Kraft"))
-    return Row(title="write with librdkafka, `acks=all`, defaults", unit="MB/s", sides=sides)
-
-
-def java_writes(servers: Servers) -> Row:
-    def run(port: int, topic: str, seconds: float) -> Measured:
-        done = servers.java_client.write(port, topic, per_s=None, seconds=seconds, acks="default")
-        return Measured(done.per_s * KIB / 1e6, done.records)
-
-    sides = []
-    servers.of_row.callback(servers.java_client.close_producers)
-    for server in servers.single:
-        write = partial(run, server.port, create_topic(server, "java-writes"))
-        write(JAVA_WARM_UP_S)
-        sides.append(Side(server=server, run=write, syncs=server.name == "Kraft"))
-    return Row(title="write with Java, `acks=all`, defaults", unit="MB/s", sides=sides)
 
 
 def library_reads(servers: Servers) -> Row:
@@ -168,18 +145,19 @@ def compacted(servers: Servers) -> Row:
 Rows = Mapping[str, Callable[[Servers], Row]]
 ONE_NODE: Final[Rows] = {
     "idle": idle,
-    "library-writes": library_writes,
+    **{name: partial(write_row, load) for name, load in LOADS.items() if load.nodes == 1},
     "library-reads": library_reads,
-    "java-writes": java_writes,
     "backlog-writer": backlog_writer,
     "backlog-reader": backlog_reader,
     "backlog-delay": backlog_delay,
     "many-readers-cpu": many_readers_cpu,
 }
+THREE_NODES: Final[Rows] = {name: partial(write_row, load) for name, load in LOADS.items() if load.nodes == 3}
 SECURE_NODES: Final[Rows] = {
     "request-sizes": request_sizes,
     "keyed-groups": keyed_groups,
     "compacted": compacted,
 }
-"""These rows start after the servers of `ONE_NODE` have ended."""
-ROW_NAMES: Final = (*ONE_NODE, *SECURE_NODES)
+ROW_GROUPS: Final = (ONE_NODE, THREE_NODES, SECURE_NODES)
+"""The rows of a group share their servers, which end before the next group starts."""
+ROW_NAMES: Final = tuple(name for rows in ROW_GROUPS for name in rows)

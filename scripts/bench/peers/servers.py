@@ -16,9 +16,13 @@ Starter = Callable[[Path], AbstractContextManager[Server]]
 class Servers:
     """The servers of some rows, each started when the first row needs it. A missing Kafka raises AbsentError."""
 
-    def __init__(self, folder: Path, stack: ExitStack, *, against: Path | None = None) -> None:
-        """`against`: another checkout of Kraft, which takes the place of Kafka."""
+    def __init__(
+        self, folder: Path, stack: ExitStack, *, against: Path | None = None, fsyncs: bool | None = None
+    ) -> None:
         self.against = against
+        """Another checkout of Kraft, which takes the place of Kafka."""
+        self.fsyncs = fsyncs
+        """Whether both sides of a row of writes fsync. With None, each does what it does by default."""
         self._folder = folder
         self._stack = stack
         self.of_row = ExitStack()
@@ -37,9 +41,12 @@ class Servers:
     @cached_property
     def single(self) -> list[Server]:
         """One node of Kraft, and one of the other side."""
-        if self.against is None:
-            return [self.kraft, self._start("other", partial(kafka_servers.kafka, nodes=1))]
-        return [self.kraft, self._start("other", partial(kafka_servers.kraft, nodes=1, checkout=self.against))]
+        return [self.kraft, self._start_other(1)]
+
+    @cached_property
+    def triple(self) -> list[Server]:
+        """Three nodes of Kraft, and three of the other side."""
+        return [self._start("kraft-3", partial(kafka_servers.kraft, nodes=3)), self._start_other(3)]
 
     @cached_property
     def secure_kraft(self) -> Server:
@@ -58,6 +65,11 @@ class Servers:
         """A backlog on each single node. Rows share them, because each has half a GB."""
         return [reader_loads.Backlog(server) for server in self.single]
 
+    def _start_other(self, nodes: int) -> Server:
+        if self.against is None:
+            return self._start(f"other-{nodes}", partial(kafka_servers.kafka, nodes=nodes))
+        return self._start(f"other-{nodes}", partial(kafka_servers.kraft, nodes=nodes, checkout=self.against))
+
     def _start(self, name: str, start: Starter) -> Server:
         folder = self._folder / name
         folder.mkdir()
@@ -65,10 +77,12 @@ class Servers:
 
 
 @contextmanager
-def temporary_servers(directory: str | None, *, against: Path | None = None) -> Iterator[Servers]:
+def temporary_servers(
+    directory: str | None, *, against: Path | None = None, fsyncs: bool | None = None
+) -> Iterator[Servers]:
     """Give the servers a temporary folder within `directory`. Stop them and remove the folder at the end."""
     with (
         tempfile.TemporaryDirectory(prefix="kraft-bench-", dir=directory, ignore_cleanup_errors=True) as folder,
         ExitStack() as stack,
     ):
-        yield Servers(Path(folder), stack, against=against)
+        yield Servers(Path(folder), stack, against=against, fsyncs=fsyncs)
