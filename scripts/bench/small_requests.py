@@ -48,6 +48,8 @@ class Row(NamedTuple):
     records: int = 0
     batch_records: int = 1
     """Of the log that is read."""
+    headers: int = 0
+    """Of each record that is read."""
     ratio_max: float | None = None
     """To the bare handler."""
     release_ratio_max: float | None = None
@@ -63,9 +65,10 @@ ROWS: Final = {
     "read-100": Row("read 100 records of single writes", records=100, ratio_max=4),
     "read-1000": Row("read 1,000 records of single writes", records=1000, ratio_max=18),
     "read-1000-of-1000": Row("read 1,000 records of batches of 1,000", records=1000, batch_records=1000),
-    "read-1-of-50": Row("read 1 record of batches of 50", records=1, batch_records=50),
+    "read-1-of-50": Row("read 1 record of batches of 50", records=1, batch_records=50, ratio_max=1.5),
     "read-1-of-1000": Row("read 1 record of batches of 1,000", records=1, batch_records=1000),
     "read-100-of-50": Row("read 100 records of batches of 50", records=100, batch_records=50),
+    "read-headers": Row("read 1,000 records with 3 headers each", records=1000, batch_records=50, headers=3),
     "forward-1": Row("read 1 record through another node", nodes=3, at_leader=False, records=1),
     "forward-100": Row("read 100 records through another node", nodes=3, at_leader=False, records=100),
 }
@@ -95,7 +98,7 @@ class Checkout:
             create_topic(connection, topic, partitions, row.nodes)
         leaders = [_leader(nodes, topic, partition) for partition in range(partitions)]
         if row.records:
-            _fill(leaders[0], topic, row.batch_records)
+            _fill(leaders[0], topic, row)
             asked = next(node for node in nodes if (node == leaders[0]) == row.at_leader)
             return wrk.Load({asked: _reads(asked, topic, row.records)}, VALUE, nodes)
         if not row.names_partition:
@@ -118,9 +121,10 @@ def _write(topic: str, partition: int | None) -> bytes:
     return encode_request("POST", f"/v3/clusters/-/topics/{topic}/records", json.dumps(record).encode())
 
 
-def _fill(leader: Node, topic: str, batch_records: int) -> None:
-    batch = bytes(build_batch([(None, VALUE.encode(), (), time.time_ns() // 1_000_000)] * batch_records))
-    request = produce_batches(topic, 0, batch * (1000 // batch_records), acks="all")
+def _fill(leader: Node, topic: str, row: Row) -> None:
+    headers = [(f"header-{number}", f"value {number} of the record".encode()) for number in range(row.headers)]
+    batch = bytes(build_batch([(None, VALUE.encode(), headers, time.time_ns() // 1_000_000)] * row.batch_records))
+    request = produce_batches(topic, 0, batch * (1000 // row.batch_records), acks="all")
     with leader.connect() as connection:
         for _ in range(LOG_RECORDS // 1000):
             expect(connection.ask(request), 200)

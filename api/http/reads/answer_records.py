@@ -11,7 +11,6 @@ while it pauses. If the node holds too many bytes for that, the answer is finish
 from __future__ import annotations
 
 from inspect import isfunction
-from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 from api.http.protocol.errors import ApiError
@@ -71,11 +70,16 @@ class AnswerRecords:
 
         The records end before one that can't be read or does not fit the format. Raises ApiError if that is the first.
         """
-        step_starts = [0]
-        columns, next_offset = await self._take_decoded(batches, shape.topic, step_starts)
+        step_ends: list[int] = []
+        columns, next_offset = await self._take_decoded(batches, shape.topic, step_ends)
+        count = len(columns.values)
         records: list[Any] = []
+        start = 0
         # The records are built in the same steps in which they were taken.
-        for start, end in pairwise(sorted({*(at for at in step_starts if at < len(columns)), len(columns)})):
+        for step_end in (*step_ends, count):
+            end = min(count, step_end)
+            if end <= start:
+                continue
             if start:
                 await self._pause(0)
             try:
@@ -86,6 +90,7 @@ class AnswerRecords:
             if len(records) < end:
                 next_offset = columns.all_offsets()[len(records)]
                 break
+            start = end
         self.records_left -= len(records)
         return records, next_offset
 
@@ -95,31 +100,32 @@ class AnswerRecords:
         self.records_left -= len(columns)
         return columns, next_offset
 
-    async def _take_decoded(self, batches: Batches, topic: str, step_starts: list[int]) -> tuple[RecordColumns, int]:
-        """Return the records and the next offset. At each pause, add the number of records to `step_starts`."""
+    async def _take_decoded(self, batches: Batches, topic: str, step_ends: list[int]) -> tuple[RecordColumns, int]:
+        """Return the records and the next offset. At each pause, add the number of records to `step_ends`."""
         if self.records_left == 0:
             return RecordColumns(), batches.start_offset
         if not batches.data:
             return RecordColumns(), batches.next_offset
         if len(batches.data) > LARGE_BYTES:
             await self._pause(0)  # the batches of many forwarded reads may have arrived together
-        found = await self._take_in_one_pass(batches, step_starts) if IS_COMPILED else None
-        columns, next_offset = found or await self._take_parsed(batches, step_starts)
+        found = await self._take_in_one_pass(batches, step_ends) if IS_COMPILED else None
+        columns, next_offset = found or await self._take_parsed(batches, step_ends)
         if self._decoder is not None and (count := await self._decoder.decode_first(topic, columns)) < len(columns):
             return columns.part(0, count), columns.all_offsets()[count]
         return columns, next_offset
 
-    async def _take_in_one_pass(self, batches: Batches, step_starts: list[int]) -> tuple[RecordColumns, int] | None:
+    async def _take_in_one_pass(self, batches: Batches, step_ends: list[int]) -> tuple[RecordColumns, int] | None:
         column_pass = ColumnPass(batches, max_records=self.records_left, allowance=self._allowance)
         for batch_bytes in column_pass.steps():
-            step_starts.append(column_pass.count)
+            step_ends.append(column_pass.count)
             await self._pause(batch_bytes)
         return None if column_pass.has_given_up else (column_pass.columns(), column_pass.next_offset)
 
-    async def _take_parsed(self, batches: Batches, step_starts: list[int]) -> tuple[RecordColumns, int]:
+    async def _take_parsed(self, batches: Batches, step_ends: list[int]) -> tuple[RecordColumns, int]:
+        step_ends.clear()  # those of a pass that has given up
         parser = BatchParser(batches, max_records=self.records_left, allowance=self._allowance)
         for batch_bytes in parser.steps():
-            step_starts.append(sum(len(records) for _, records in parser.runs))
+            step_ends.append(sum(len(records) for _, records in parser.runs))
             await self._pause(batch_bytes)
         return RecordColumns.of(parser.runs), parser.next_offset
 

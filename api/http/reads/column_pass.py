@@ -63,6 +63,8 @@ class ColumnPass:
         self._records_left: i64 = max_records
         self._allowance = allowance
         self._is_full = False
+        self._last_names: list[str] = []
+        self._last_encoded_names: list[bytes] = []
 
         # `RecordColumns` explains these attributes.
         self._first_offset: i64 = 0
@@ -265,7 +267,7 @@ class ColumnPass:
     def _take_headers(self, data: bytes, position: i64, count: i64) -> i64:
         """Take `count` headers, and return the position after them. The caller checks that their record ends there."""
         self._headers_bytes = 0
-        for _ in range(count):
+        for index in range(count):
             name_bytes, name_at = _read_number(data, position)
             if name_bytes < 0:
                 raise _UnusualError
@@ -273,16 +275,40 @@ class ColumnPass:
             if value_bytes < -1:
                 raise _UnusualError
             position = value_at + value_bytes if value_bytes > 0 else value_at
-            name = _name_of(data[name_at : name_at + name_bytes])
+            name = self._name_at(data, name_at, name_bytes, index)
             self._header_names.append(name)
             self._header_values.append(None if value_bytes < 0 else data[value_at:position])
             self._headers_bytes += len(name) + position - value_at
         return position
 
+    def _name_at(self, data: bytes, position: i64, size_bytes: i64, index: i64) -> str:
+        """Return the name of a record's header number `index`. Records mostly repeat their names, and share them."""
+        if index < len(self._last_names) and _has_at(data, position, size_bytes, self._last_encoded_names[index]):
+            return self._last_names[index]
+        encoded = data[position : position + size_bytes]
+        name = _name_of(encoded)
+        if index < len(self._last_names):
+            self._last_encoded_names[index] = encoded
+            self._last_names[index] = name
+        else:
+            self._last_encoded_names.append(encoded)
+            self._last_names.append(name)
+        return name
+
     def _drop_headers(self, count: i64) -> None:
         for _ in range(count):
             self._header_names.pop()
             self._header_values.pop()
+
+
+def _has_at(data: bytes, position: i64, size_bytes: i64, wanted: bytes) -> bool:
+    """Return whether these bytes of `data` equal `wanted`. Unlike a slice, this creates no object."""
+    if size_bytes != len(wanted):
+        return False
+    at: i64 = 0
+    while at < size_bytes and data[position + at] == wanted[at]:
+        at += 1
+    return at == size_bytes
 
 
 def _name_of(content: bytes) -> str:

@@ -2,7 +2,6 @@
 
 from msgspec import UNSET, Struct, UnsetType
 
-from api.http.reads.record_columns import RecordColumns
 from api.http.reads.record_rendering import V2_FIX, FetchedRecordV2, FormatMismatchError, JsonFetchedRecordV2
 
 
@@ -27,9 +26,11 @@ def text_v2(content: bytes, offset: int) -> str:
         raise FormatMismatchError(offset, "valid UTF-8", V2_FIX) from None
 
 
-def with_time_and_headers(converted: list[FetchedRecordV2], columns: RecordColumns) -> list[PolledProxyRecord]:
-    """Add the timestamps and the headers of `columns` to the records that were converted from them."""
+def with_time_and_headers(
+    converted: list[FetchedRecordV2], timestamps: list[int], header_lists: list[list[PolledHeader]]
+) -> list[PolledProxyRecord]:
+    """Add its timestamp and its headers to each of the converted records."""
     return [
         PolledProxyRecord(plain.topic, plain.key, plain.value, plain.partition, plain.offset, time_ms, headers or UNSET)
-        for plain, time_ms, headers in zip(converted, columns.timestamps, columns.headers(PolledHeader), strict=True)
+        for plain, time_ms, headers in zip(converted, timestamps, header_lists, strict=True)
     ]

@@ -4,17 +4,15 @@ Kraft's own client and command get the columns as they are, in MessagePack. Ever
 from them (`record_shapes.py`).
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import accumulate, chain, repeat
-from typing import Self, TypeVar
+from collections.abc import Sequence
+from itertools import chain
+from typing import Self
 
 from msgspec import Struct, structs
 
-from api.http.reads.batch_records import CREATE_TIME, LOG_APPEND_TIME, RecordRuns, TimestampType
+from api.http.reads.batch_records import LOG_APPEND_TIME, RecordRuns
 from api.http.reads.record_rendering import FramedBytes, SchemaDataType
-from wire.records import Record
 
-Header = TypeVar("Header")
 Contents = list[bytes | None]
 
 
@@ -73,28 +71,11 @@ class RecordColumns(Struct, gc=False, forbid_unknown_fields=True, omit_defaults=
         return len(self.values)
 
     def all_offsets(self) -> Sequence[int]:
-        return self.offsets or range(self.first_offset, self.first_offset + len(self))
-
-    def timestamp_types(self) -> Iterable[TimestampType]:
-        if not self.are_log_append_times:
-            return repeat(CREATE_TIME, len(self))
-        return [LOG_APPEND_TIME if is_append_time else CREATE_TIME for is_append_time in self.are_log_append_times]
-
-    def headers(self, new_header: Callable[[str, bytes | None], Header]) -> Iterator[list[Header]]:
-        """Return the headers of each record. The caller must not change these lists."""
-        if not self.header_counts:
-            return repeat([], len(self))
-        headers = list(map(new_header, self.header_names, self.header_values))
-        ends = list(accumulate(self.header_counts))
-        return map(headers.__getitem__, map(slice, [0, *ends], ends))
-
-    def records(self) -> list[Record]:
-        headers = map(tuple, self.headers(lambda name, value: (name, value)))
-        return list(map(Record, self.all_offsets(), self.timestamps, self.keys, self.values, headers))
+        return self.offsets or range(self.first_offset, self.first_offset + len(self.values))
 
     def part(self, start: int, end: int) -> "RecordColumns":
         """Return the records from the index `start` up to `end`."""
-        if start == 0 and end >= len(self):
+        if start == 0 and end >= len(self.values):
             return self
         if start >= end:
             return RecordColumns()

@@ -12,7 +12,8 @@ from typing import Any, Final
 from msgspec import structs
 
 from api.http.protocol.errors import SERIALIZATION, ApiError
-from api.http.reads.proxy_rendering import text_v2, with_time_and_headers
+from api.http.reads.batch_records import CREATE_TIME, LOG_APPEND_TIME
+from api.http.reads.proxy_rendering import PolledHeader, text_v2, with_time_and_headers
 from api.http.reads.record_columns import RecordColumns
 from api.http.reads.record_rendering import (
     BinaryFetchedRecordV2,
@@ -33,9 +34,12 @@ from api.http.reads.record_rendering import (
     form_of_keys,
     json_v2,
 )
+from wire.records import Header, Record
 
 # Compiled code reaches a constant directly, but would look up an imported name for each record.
 _new_data: Final[Callable[..., object]] = FetchedData
+_ALL_CREATE_TIMES: Final = repeat(CREATE_TIME)
+_NO_HEADERS: Final[list[object]] = []
 
 
 class Shape:
@@ -47,7 +51,8 @@ class Shape:
 
     def build(self, columns: RecordColumns) -> list[Any]:
         """Return the records before the first that does not fit the format. Raises ApiError if there are none."""
-        columns = columns.marked()
+        if columns.decodings:
+            columns = columns.marked()
         while True:
             try:
                 return self.convert(columns)
@@ -92,8 +97,38 @@ def _written(form: Callable[[bytes, int], object], contents: list[bytes | None],
 
 def _fields_v3(partition: int, columns: RecordColumns) -> list[Any]:
     """Return the columns for the fields that a record of v3 has before its key."""
-    headers = columns.headers(FetchedHeader)
-    return [repeat(partition), columns.all_offsets(), columns.timestamps, columns.timestamp_types(), headers]
+    timestamp_types: object = _ALL_CREATE_TIMES
+    if columns.are_log_append_times:
+        timestamp_types = [LOG_APPEND_TIME if is_set else CREATE_TIME for is_set in columns.are_log_append_times]
+    headers = headers_of(columns, FetchedHeader)
+    return [repeat(partition), columns.all_offsets(), columns.timestamps, timestamp_types, headers]
+
+
+def headers_of(columns: RecordColumns, new_header: Callable[[str, bytes | None], object]) -> list[Any]:
+    """Return a list of headers for each record. The caller must not change these lists."""
+    counts = columns.header_counts
+    if not counts:
+        return [_NO_HEADERS] * len(columns.values)
+    headers = _built(new_header, [columns.header_names, columns.header_values])
+    lists = []
+    start = 0
+    for count in counts:
+        lists.append(headers[start : start + count])
+        start += count
+    return lists
+
+
+def header_pairs_of(columns: RecordColumns) -> list[tuple[Header, ...]]:
+    return [tuple(headers) for headers in headers_of(columns, _pair)]
+
+
+def _pair(name: str, value: bytes | None) -> Header:
+    return name, value
+
+
+def records_of(columns: RecordColumns) -> list[Record]:
+    fields = [columns.all_offsets(), columns.timestamps, columns.keys, columns.values, header_pairs_of(columns)]
+    return _built(Record, fields)
 
 
 class JsonShape(Shape):
@@ -106,7 +141,7 @@ class JsonShape(Shape):
     def convert(self, columns: RecordColumns) -> list[Any]:
         form = self._form
         if isinstance(form, DecodedForm):
-            decoded = [form.decode(record) for record in columns.records()]
+            decoded = [form.decode(record) for record in records_of(columns)]
             columns = structs.replace(
                 columns, keys=[record.key for record in decoded], values=[record.value for record in decoded]
             )
@@ -178,7 +213,8 @@ class TimeAndHeadersShape(Shape):
         self._plain = plain
 
     def convert(self, columns: RecordColumns) -> list[Any]:
-        return with_time_and_headers(self._plain.convert(columns), columns)
+        converted = self._plain.convert(columns)
+        return with_time_and_headers(converted, columns.timestamps, headers_of(columns, PolledHeader))
 
 
 def _built(new_record: Callable[..., object], fields: list[Any]) -> list[Any]:

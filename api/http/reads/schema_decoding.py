@@ -14,6 +14,7 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.reads.batch_records import RecordRuns
 from api.http.reads.record_columns import Contents, Decoding, RecordColumns
 from api.http.reads.record_rendering import DATA_TYPES, FetchedRecord, as_schema
+from api.http.reads.record_shapes import header_pairs_of, records_of
 from api.http.schemas.number_verdicts import verdicts_for
 from api.http.schemas.schema_rights import may_read
 from broker.errors import OutcomeUnknownError
@@ -100,7 +101,7 @@ class RecordDecoder:
                 columns = RecordColumns.of([(timestamp_type, records[start : start + RECORDS_AT_ONCE])])
                 done = await self.decode_first(topic, columns)
                 start += done
-                yield [(timestamp_type, columns.part(0, done).marked().records())]
+                yield [(timestamp_type, records_of(columns.part(0, done).marked()))]
                 request_bytes().set_answer(held_bytes)
 
     async def _decode(self, topic: str, columns: RecordColumns) -> tuple[list[_Results], int]:
@@ -199,7 +200,7 @@ def _payloads_in(columns: RecordColumns, *, is_key: bool) -> dict[_Kind, _Payloa
     contents = columns.keys if is_key else columns.values
     headers: Sequence[Sequence[tuple[str, bytes | None]]] = [()] * len(contents)
     if (KEY_HEADER if is_key else VALUE_HEADER) in columns.header_names:
-        headers = list(columns.headers(lambda name, value: (name, value)))
+        headers = header_pairs_of(columns)
     elif not min(filter(None, contents), default=b"").startswith(b"\0"):
         return {}
     elif (schema := _only_schema(contents)) is not None:

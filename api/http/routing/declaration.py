@@ -192,7 +192,7 @@ def _responder(
                 body = from_via[0].body if from_via else await read_body(request, context.settings)
                 arguments[name] = await parse_json_body(request, kind, body or empty_body)
         result = await function(*from_via, **arguments)
-        if isinstance(result, web.StreamResponse):
+        if type(result) is web.Response or isinstance(result, web.StreamResponse):  # the second test runs in Python
             return result
         return no_content() if result is None else json_reply(result, status=status)
 

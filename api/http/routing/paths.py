@@ -11,6 +11,7 @@ import asyncio
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote
+from uuid import UUID
 
 from api.http.protocol.errors import (
     NOT_FOUND,
@@ -30,8 +31,6 @@ from wire.identifiers import uuid_from_text, uuid_to_text
 from wire.text import AS_JAVA
 
 if TYPE_CHECKING:
-    from uuid import UUID
-
     from aiohttp import web
 
     from api.http.routing.context import Context
@@ -117,12 +116,12 @@ def check_topic_id(topic: Topic, wanted: str | None) -> None:
 
 def topic_id_header(topic: Topic) -> dict[str, str]:
     """Return the header by which a reader without a group notices that its topic was recreated (S17)."""
-    return {TOPIC_ID_READ: _text_of(topic.topic_id)}
+    return {TOPIC_ID_READ: _text_of(topic.topic_id.int)}
 
 
 def log_headers(context: Context, topic: Topic) -> dict[str, str]:
     """Return `topic_id_header`, and the header by which such a reader notices a log loss, also one during its read."""
-    headers = {TOPIC_ID_READ: _text_of(topic.topic_id)}
+    headers = {TOPIC_ID_READ: _text_of(topic.topic_id.int)}
     present = context.node.image.topics.get(topic.topic_id, topic)
     if present.cut_epochs:
         headers[LOSS_MARK] = str(loss_mark(present))
@@ -134,7 +133,10 @@ def loss_mark(topic: Topic) -> int:
     return sum(epochs[-1] for epochs in (topic.cut_epochs or {}).values() if epochs)
 
 
-_text_of: Final = lru_cache(maxsize=1024)(uuid_to_text)
+@lru_cache(maxsize=1024)
+def _text_of(topic_id: int) -> str:
+    """Return the text of a topic's id. The cache has its number, because a UUID is hashed in Python."""
+    return uuid_to_text(UUID(int=topic_id))
 
 
 def _topic_id(text: str) -> UUID:
