@@ -34,7 +34,8 @@ from wire.records import RUN_HEADERS_MAX, encode_varint
 NO_LIMIT = 2**31 - 1
 DOCUMENTS = (None, b"7", b'{"a":\n"\xc3\xa4"}', b'"%b"' % (b"t" * 98), b'"%b"' % (b"x" * 700))
 ANYTHING = (*DOCUMENTS, b"", b"text", b"\xff\x00", b"\xc3\xa4" * 40, b"\x00\x00\x00\x00\x01framed")
-HEADERS = ([], [], [], [(b"name", b"content")], [(b"", None), (b"\xc3\xa4", b""), (b"\xff", bytes(200))])
+ALIKE_NAMES = ([(b"name", b"content")], [(b"namE", b"content")], [(b"Name", b"1"), (b"ab", b"2")])
+HEADERS = ([], [], [], [], *ALIKE_NAMES, [(b"", None), (b"\xc3\xa4", b""), (b"\xff", bytes(200))])
 SHAPES = {
     "auto": lambda: JsonShape("t", 3, form_for("t", "auto", None)),
     "string": lambda: JsonShape("t", 3, form_for("t", "string", None)),
