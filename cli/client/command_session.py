@@ -62,9 +62,13 @@ class CommandSession:
         leader_of: tuple[str, int] | None = None,  # noqa: ARG002 - as in `request`
         *,
         may_connect: bool = False,  # noqa: ARG002 - nobody waits while the request's thread connects
-    ) -> EarlyAttempt[Any]:
+    ) -> EarlyAttempt[Any] | None:
         client = self._client
-        return EarlyAttempt(call, client.server, client.cluster.identity, _ThreadedRead(client, call))
+        try:
+            sent = _ThreadedRead(client, call)
+        except RuntimeError:  # no thread can be started, so the request is sent when its turn has come
+            return None
+        return EarlyAttempt(call, client.server, client.cluster.identity, sent)
 
     def change_node(self) -> None:
         self._client.next_server()

@@ -46,6 +46,8 @@ PAGE_PARTITIONS: Final = 200
 FAR_PAGE_BYTES_MAX: Final = 4 * 2**20
 AT_ONCE_MAX: Final = 16
 """The most requests of one read that are on their way at a time."""
+_ONCE: Final[Options] = {"retry": False, "patient": True, "_retry_after_429": True}
+"""For a request that is not retried when a node says that its partition fails, so that it holds up no other."""
 
 
 class Part(NamedTuple):
@@ -235,7 +237,7 @@ class Pager:
 
     async def _send(self, request: _Request) -> Answer:
         """Return the answer, once it is known to be from the logs to which the positions belong."""
-        options: Options = {"retry": request.kind == "poll", "patient": True, "_retry_after_429": True}
+        options: Options = {**_ONCE, "retry": request.kind == "poll"}
         try:
             answer = await self._cluster.request(request.call, request.leader_of, request.early, **options)
         finally:
@@ -247,23 +249,31 @@ class Pager:
             return await self._send(request._replace(early=None))
         return answer
 
-    async def _ask(self, call: Call[Any], early: EarlyAttempt[Any] | None = None) -> Any:
-        return (await self._cluster.request(call, None, early, patient=True)).document()
+    async def _ask(self, call: Call[Any]) -> Any:
+        return (await self._cluster.request(call, patient=True)).document()
 
     async def _find_spans(self, spans: TimeSpans, only: int | None) -> None:
-        """Move each partition that has finished a span to its next one."""
+        """Move each partition that has finished a span to its next one. A failing one waits until none is behind."""
+        positions = self._positions
         due = list(spans.due if only is None else spans.due.keys() & {only})
+        if positions.behind and only is None:
+            due = [partition for partition in due if partition not in positions.outages]
         sent: dict[int, EarlyAttempt[Any] | None] = {}
         try:
             for index, partition in enumerate(due):
                 for later in due[len(sent) : index + AT_ONCE_MAX]:
                     sent[later] = await self._cluster.send_early(spans.call(later))
                 try:
-                    self._positions.take_span(partition, await self._ask(spans.call(partition), sent[partition]))
+                    answer = await self._cluster.request(spans.call(partition), None, sent[partition], **_ONCE)
                 except KraftError as error:
-                    if self._on_outage is None or (error.status or 0) < HTTPStatus.INTERNAL_SERVER_ERROR:
+                    # Damage counts as an outage too, because a caller can skip damage only within a span.
+                    is_of_node = (error.status or 0) >= HTTPStatus.INTERNAL_SERVER_ERROR
+                    is_reported = is_of_node and self._on_outage is not None
+                    if not (is_reported or self._is_outage(error)):
                         raise
                     self.note_outage(partition, str(error))
+                else:
+                    positions.take_span(partition, answer.document())
         finally:
             for early in sent.values():
                 _cancel(early)

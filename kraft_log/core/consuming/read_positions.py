@@ -27,6 +27,8 @@ MAY_BE_RECREATED: Final = frozenset({TOPIC_NOT_FOUND, PARTITION_NOT_FOUND, OFFSE
 """The errors that a read at the offsets of an earlier topic of the same name can get. They have no `TOPIC_ID`."""
 STAY_S: Final = 3.0
 """How long a reader stays with a node that serves some partitions but not others."""
+GAP_S_MAX: Final = 10.0
+"""How much of the time between two failures counts as outage. A slow application may not have asked for much longer."""
 NO_END: Final = 1 << 63
 """The end of a partition that is followed for ever. It is above every offset."""
 
@@ -36,6 +38,7 @@ class Outage(Struct):
 
     reason: str
     since_s: float
+    last_failure_s: float
 
 
 class ReadPositions:
@@ -130,8 +133,10 @@ class ReadPositions:
         The present node's link to the partition's leader may be blocked, while another node reaches that leader.
         """
         self.behind.pop(partition, None)
-        outage = self.outages.setdefault(partition, Outage(reason, now_s))
+        outage = self.outages.setdefault(partition, Outage(reason, now_s, now_s))
         outage.reason = reason
+        outage.since_s += max(0.0, now_s - outage.last_failure_s - GAP_S_MAX)
+        outage.last_failure_s = now_s
         if now_s <= max(outage.since_s, self._changed_node_s) + STAY_S:
             return False
         self._changed_node_s = now_s

@@ -163,7 +163,8 @@ REFUSALS = {
 def test_p7_each_command_that_a_refusal_offers_writes_the_rest_once(site, name):
     options, content, choices = REFUSALS[name]
     for choice in choices:
-        topic = site.topic(retention_ms="86400000")
+        # Retention would delete the old records of the case "time" while they are counted.
+        topic = site.topic(retention_ms="86400000" if name == "expiry" else "-1")
         if "--schema" in options:
             schema = record(("a", "long"), ("b", "double"))
             site.client.api.register_schema(f"{topic}-value", {"schema": text_of(schema)})

@@ -119,6 +119,20 @@ def test_a_limit_ends_a_backlog_and_a_low_one_needs_only_polls(kraft, backlog, l
     assert (len(json.loads(ended.out)), fetches_of_backlogs(backlog)) == (limit, fetches)
 
 
+def test_a_backlog_is_read_although_no_thread_can_be_started(kraft, backlog, monkeypatch):
+    refused = []
+
+    def refuse(_runtime, work):
+        work.close()
+        refused.append(work)
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr("kraft_log.core.runtimes.blocking_runtime.BlockingRuntime.spawn", refuse)
+    ended = kraft("consume", "a", "--from-beginning", "--format", "ndjson")
+    assert (ended.code, offsets_by_partition(ended)) == (0, [list(range(1000))] * 2)
+    assert refused
+
+
 def test_damage_in_a_backlog_is_reported_and_skipped(kraft, backlog):
     backlog.damaged = {0: (400, 500)}
     ended = kraft("consume", "a", "--from-beginning", "--format", "ndjson")

@@ -1,5 +1,6 @@
 """The pager of `read` and `kraft consume` lets no partition hold up another, and returns only the page that is due."""
 
+import datetime as dt
 import json
 
 import msgspec
@@ -57,6 +58,26 @@ def test_a_partition_without_a_leader_holds_up_no_other(kraft_client, pair, monk
     with monkeypatch.context() as patch:
         replace_first_partition(patch, {"partition_id": 0, "error_code": 50003, "message": "no leader"}, 503)
         assert values(take(records, 3)) == ["1.0", "1.1", "1.2"]
+    assert values(records) == ["0.0", "0.1", "0.2"]
+
+
+@pytest.mark.usefixtures("small_pages")
+def test_a_partition_without_a_leader_holds_up_no_other_in_a_range_of_time(kraft_client, pair, monkeypatch):
+    send = Requester._send
+    refused = []
+
+    async def send_or_refuse(requester, attempt):
+        if "/partitions/0/" not in attempt.call.target or "until=" not in attempt.call.target:
+            return await send(requester, attempt)
+        refused.append(attempt)
+        return Answer(503, {}, json.dumps({"error_code": 50003, "message": "no leader"}).encode())
+
+    records = kraft_client.read(pair, end=dt.datetime.now(dt.UTC) + dt.timedelta(hours=1))
+    with monkeypatch.context() as patch:
+        patch.setattr(Requester, "_send", send_or_refuse)
+        patch.setattr(BlockingRuntime, "send_early", lambda *_, **__: None)
+        assert values(take(records, 3)) == ["1.0", "1.1", "1.2"]
+    assert len(refused) == 1
     assert values(records) == ["0.0", "0.1", "0.2"]
 
 

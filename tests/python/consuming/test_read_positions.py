@@ -40,3 +40,10 @@ def test_a_reader_leaves_a_node_once_for_all_partitions_that_have_failed_for_thr
 def test_s17_the_positions_belong_to_the_first_topic_id():
     positions = ReadPositions()
     assert [positions.is_of_topic(found) for found in (None, "a", None, "b", "a")] == [True, True, True, False, True]
+
+
+def test_a_long_pause_between_two_failures_counts_only_ten_seconds_of_outage():
+    positions = ReadPositions()
+    for now_s in (100, 101, 701, 702):
+        positions.note_outage(0, "no leader", now_s)
+    assert 702 - positions.outages[0].since_s == 1 + 10 + 1

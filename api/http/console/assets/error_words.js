@@ -11,13 +11,13 @@ const ADVICE_BY_CAUSE = new Map([
 ]);
 
 /** Returns what to show for the body of an error. */
-export function inConsoleWords({ error_code, message = "", reason = message, cause }) {
+export function inConsoleWords({ error_code, message = "", reason, cause }) {
   const flaw = reason + (ADVICE_BY_CAUSE.get(cause) ?? "");
   switch (error_code) {
     case NEVER_APPLIES:
-      return flaw;
+      return reason ? flaw : message;
     case UNLIKELY_NAME:
-      return `${flaw}; if you mean exactly that name, tick “Match literally”`;
+      return reason ? `${flaw}; if you mean exactly that name, tick “Match literally”` : message;
     case NO_ACCESS_CONTROL:
       return "the cluster has no access control, so this ACL would do nothing: choose “Report” at the top of this page first";
     default:
