@@ -68,7 +68,7 @@ ROWS: Final = {
     "read-1-of-50": Row("read 1 record of batches of 50", records=1, batch_records=50, ratio_max=1.5),
     "read-1-of-1000": Row("read 1 record of batches of 1,000", records=1, batch_records=1000),
     "read-100-of-50": Row("read 100 records of batches of 50", records=100, batch_records=50),
-    "read-headers": Row("read 400 records with 3 headers each", records=400, batch_records=50, headers=3),
+    "read-headers": Row("read 200 records with 3 headers each", records=200, batch_records=50, headers=3),
     "forward-1": Row("read 1 record through another node", nodes=3, at_leader=False, records=1),
     "forward-100": Row("read 100 records through another node", nodes=3, at_leader=False, records=100),
 }

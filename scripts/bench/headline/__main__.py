@@ -1,4 +1,4 @@
-"""Measures the README's table beside Apache Kafka, in about 45 minutes, and writes it into the README and the results.
+"""Measures the README's table beside Apache Kafka, in about 55 minutes, and writes it into the README and the results.
 
 It also writes the manual's tables of the pauses at a failover, and of the CPU time by the size of a request.
 

@@ -188,7 +188,7 @@ def _by_promise(load: write_rows.WriteLoad, servers: Servers, plan: Plan) -> lis
 def compacted(plan: Plan) -> list[Figure]:
     """It has fewer rounds, because each also waits for the cleaners."""
     measure = "CPU time of a keyed log line on a compacted topic, on three secure nodes"
-    return beside_kafka(peers.compacted, measure, plan._replace(rounds=min(plan.rounds, 5)), table="details")
+    return beside_kafka(peers.compacted, measure, plan._replace(rounds=min(plan.rounds, 5)))
 
 
 def request_sizes(plan: Plan) -> list[Figure]:
