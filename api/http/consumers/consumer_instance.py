@@ -30,7 +30,7 @@ import math
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from api.http.consumers.request_order import RequestOrder
-from api.http.protocol.errors import RETRIABLE, ApiError, bad_request, topic_not_found
+from api.http.protocol.errors import RETRIABLE, ApiError, bad_request, partition_not_found, topic_not_found
 from api.http.protocol.group_errors import (
     MUST_RELEASE,
     NOT_ASSIGNED,
@@ -56,6 +56,7 @@ if TYPE_CHECKING:
     from api.http.consumers.instance_settings import InstanceSettings
     from api.http.routing.context import Context
     from broker.groups.prepared_offsets import PreparedOffsets
+    from metadata.image import Topic
 
 AUTO_COMMIT_INTERVAL_S: Final = 5.0
 """The shortest time between the automatic commits of polls. It is the default of Kafka's `auto.commit.interval.ms`."""
@@ -71,6 +72,16 @@ class Bounds(NamedTuple):
 
     earliest: int
     latest: int
+
+
+def topic_of(context: Context, partition: TopicPartition) -> Topic | ApiError:
+    """Return the partition's topic, or the error (404) if it was deleted, or recreated without the partition."""
+    topic = context.node.image.topic(partition.topic)
+    if topic is None:
+        return topic_not_found(partition.topic)
+    if partition.partition >= len(topic.partitions):
+        return partition_not_found(topic.name, partition.partition, len(topic.partitions))
+    return topic
 
 
 class ConsumerInstance:
@@ -362,6 +373,11 @@ class ConsumerInstance:
         if self.is_lost:
             raise instance_not_found(self.group_id, self.instance_id)
 
+    def check_topics(self) -> None:
+        """Raise 404 if a topic was recreated, because a read by its name may then have found the new topic (S17)."""
+        if self._is_a_topic_recreated():
+            raise instance_not_found(self.group_id, self.instance_id)
+
     def _refusal_error(self, code: ErrorCode) -> ApiError:
         if code is ErrorCode.INCONSISTENT_GROUP_PROTOCOL:
             if self.group_id in self._shard.core.shares.groups:
@@ -583,9 +599,9 @@ class ConsumerInstance:
 
         async def ask(partition: TopicPartition) -> Bounds | ApiError:
             async with slots:
-                topic = self._context.node.image.topic(partition.topic)
-                if topic is None:
-                    return topic_not_found(partition.topic)
+                topic = topic_of(self._context, partition)
+                if isinstance(topic, ApiError):
+                    return topic
                 if loop.time() > ask_until_s:
                     return ApiError(503, RETRIABLE, f"the leaders of topic {partition.topic!r} do not respond: retry")
                 try:

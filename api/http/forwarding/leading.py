@@ -4,6 +4,7 @@ The leader is looked up in the committed image. The request waits while a leader
 about it spreads. A forwarded request is never forwarded again. If another replica can take over, a write waits for the
 failover until its own timeout. Otherwise it waits only for `leader_wait_s`, because the only replica may stay away for
 a long time. A write that the leader's disk has refused waits for the handover, if a replica can take over (S19).
+A read waits for `leader_wait_s` from the time at which it has lost its leader, which for a long poll is not its start.
 
 A node that can't reach the controller waits for no leader, so that its clients move on (L6).
 
@@ -70,6 +71,13 @@ class Target(NamedTuple):
     """Whether this node may forward the request to the leader. False if another node has forwarded it already."""
 
 
+class _Outage(NamedTuple):
+    """Since when the attempts of a read have failed, and the leader in this node's image at that time."""
+
+    leader: Leader
+    start_s: float
+
+
 async def at_leader(
     target: Target,
     *,
@@ -88,6 +96,7 @@ async def at_leader(
     # The budget is created only at the first failure, because every write and read runs through this function.
     budget: RetryBudget | None = None
     in_doubt = False
+    outage: _Outage | None = None
     while True:
         last_leader = _current_leader(target, write)
         try:
@@ -97,7 +106,10 @@ async def at_leader(
             # An earlier attempt may have written the records, so a later refusal does not prove "not written" (S15).
             if in_doubt and error.outcome is not Outcome.WRITTEN:
                 error.outcome = Outcome.UNKNOWN
-            if isinstance(error, StaleRouteError) or _is_repeatable(error, write):
+            if write is None and isinstance(error, StaleRouteError):
+                outage = _outage_of(target, last_leader, outage)
+                limit_s = min(wait_s, outage.start_s - start_s + target.context.settings.leader_wait_s)
+            elif write is not None and (isinstance(error, StaleRouteError) or _is_repeatable(error, write)):
                 limit_s = _retry_limit_s(target, wait_s, write, last_leader)
             elif write is not None and _awaits_handover(target, error, last_leader):
                 limit_s = min(wait_s, HANDOVER_WAIT_S)
@@ -111,7 +123,15 @@ async def at_leader(
         await budget.pause()
 
 
-def _is_repeatable(error: ApiError, write: WriteKind | None) -> bool:
+def _outage_of(target: Target, tried: Leader, earlier: _Outage | None) -> _Outage:
+    """Return the outage to which a read's failed attempt at `tried` belongs. Each change of leader begins a new one."""
+    current = _current_leader(target, None)
+    if earlier is not None and earlier.leader == tried == current:
+        return earlier
+    return _Outage(current, asyncio.get_running_loop().time())
+
+
+def _is_repeatable(error: ApiError, write: WriteKind) -> bool:
     return write is WriteKind.IDEMPOTENT and error.outcome is Outcome.UNKNOWN and error.status in (503, DISK_REFUSED)
 
 
@@ -123,10 +143,10 @@ def _awaits_handover(target: Target, error: ApiError, refuser: Leader) -> bool:
     return not context.is_draining and has_successor(context.node, topic.topic_id, partition, refuser_id=refuser[0])
 
 
-def _retry_limit_s(target: Target, wait_s: float, write: WriteKind | None, last_leader: Leader) -> float:
-    """Return for how long the request may be retried, counted from its first attempt.
+def _retry_limit_s(target: Target, wait_s: float, write: WriteKind, last_leader: Leader) -> float:
+    """Return for how long a write may be retried, counted from its first attempt.
 
-    A write gets all of `wait_s` if the partition has a new leader or can get one. In other cases the limit is at most
+    It gets all of `wait_s` if the partition has a new leader or can get one. In other cases the limit is at most
     `leader_wait_s`. `last_leader` is the leader at the time of the last attempt.
     """
     context, topic, partition, _ = target
@@ -134,9 +154,9 @@ def _retry_limit_s(target: Target, wait_s: float, write: WriteKind | None, last_
     if now != _current_leader(target, None):
         # This node is isolated from the quorum, so it would not learn of a new leader however long it waited.
         return min(wait_s, context.settings.leader_wait_s)
-    if write is not None and now is not None and now != last_leader:
+    if now is not None and now != last_leader:
         return wait_s
-    if write is not None and not context.is_draining and _others_may_lead(context.node.image, topic, partition):
+    if not context.is_draining and _others_may_lead(context.node.image, topic, partition):
         return wait_s
     return min(wait_s, context.settings.leader_wait_s)
 

@@ -1,8 +1,8 @@
 """`POST .../partitions/-/records:consume`: reads many partitions of a topic in one request.
 
 The read starts at the offsets in the body, or at the start or the end of every partition. With `?timeout=` it waits
-until a partition has records. Each request begins with another partition, so that a busy partition does not use up
-`max_poll_records` every time.
+until a partition has records. A read of every partition also covers those that are added while it waits. Each request
+begins with another partition, so that a busy partition does not use up `max_poll_records` every time.
 
 A client's mistake, such as an unknown partition or an offset out of range, fails the whole request. If a partition
 can't be read at the moment, or its next record does not fit `format`, the answer has an error for that partition. The
@@ -20,7 +20,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from api.http.access.needs import READ_TOPIC
 from api.http.access.quotas import READS
 from api.http.access.rights import client_rights
-from api.http.protocol.errors import ApiError, bad_request
+from api.http.protocol.errors import ApiError, bad_request, topic_not_found
 from api.http.protocol.fields import OffsetField, PartitionField, TimestampField
 from api.http.protocol.in_flight import reserve_expanded
 from api.http.protocol.media import COLUMNS, JSON, MSGPACK, negotiate
@@ -35,6 +35,7 @@ from api.http.reads.record_forms import ReadFormat, ValueBytesField, check_fits_
 from api.http.reads.record_rendering import FetchedRecord, Form, PackedFetchedRecord
 from api.http.reads.record_shapes import JsonShape, PackedShape
 from api.http.reads.schema_decoding import RecordDecoder
+from api.http.reads.tails import TAILS, Tail
 from api.http.routing.consequences import (
     NO_CONSEQUENCES,
 )
@@ -166,6 +167,7 @@ async def post_consume(
     """
     only = None if request.match_info["partition"] == "-" else find_partition(request, topic)
     positions = _positions(topic, body, only)
+    whole = topic if only is None and not body.offsets else None
     media_type = _media_type(request, query)
     form = form_for(topic.name, query.format, query.max_value_bytes)
     max_bytes = min(body.fetch_max_bytes, context.settings.fetch_bytes_max)
@@ -174,7 +176,7 @@ async def post_consume(
     # taken the place of other partitions' records. In that case a second pass fetches without that limit.
     for left in RecordsLeft(limits.max_records), RecordsLeft(MAX_INT32):
         with context.interruptions.interruptible(client_rights()):
-            fetched = await _fetch_all(context, positions, limits, left, timeout_ms=query.timeout)
+            fetched = await _fetch_all(context, positions, limits, left, timeout_ms=query.timeout, whole=whole)
         _raise_client_error(fetched)
         reserve_large_read(request, sum(len(b.data) for b in fetched.values() if isinstance(b, Batches)))
         decoder = RecordDecoder(context.node.schemas) if query.format == "schema" else None
@@ -279,18 +281,44 @@ def _positions(topic: Topic, wanted: ConsumeRequest, only: int | None) -> dict[i
 
 
 async def _fetch_all(
-    context: Context, positions: dict[int, Position], limits: ReadLimits, left: RecordsLeft, *, timeout_ms: int
+    context: Context,
+    positions: dict[int, Position],
+    limits: ReadLimits,
+    left: RecordsLeft,
+    *,
+    timeout_ms: int,
+    whole: Topic | None,
 ) -> FetchResults:
-    """Fetch all partitions. If none has records or an error, wait up to `timeout_ms` for new records in any of them."""
+    """Fetch all partitions. If none has records or an error, wait up to `timeout_ms` for new records in any of them.
+
+    `whole` is the topic if the client reads all of it. The partitions that it gets meanwhile are added to `positions`.
+    """
     now_s = asyncio.get_running_loop().time
     until_s = now_s() + timeout_ms / 1000
     answer_by_s = until_s + context.settings.fetch_timeout_s
-    fetched = await read_available(context, positions, limits, left, lists_all=True, answer_by_s=answer_by_s)
-    if timeout_ms == 0 or not all(isinstance(b, Batches) and not b.data for b in fetched.values()):
-        return fetched
-    ends = {p: positions[p]._replace(offset=b.next_offset) for p, b in fetched.items() if isinstance(b, Batches)}
-    left_ms = max(0, int((until_s - now_s()) * 1000) + 1)
-    return fetched | await wait_for_any(context, ends, limits, timeout_ms=left_ms)
+    starts = positions
+    while True:
+        fetched = await read_available(context, starts, limits, left, lists_all=True, answer_by_s=answer_by_s)
+        if timeout_ms == 0 or not _is_empty(fetched):
+            return fetched
+        ends = {p: starts[p]._replace(offset=b.next_offset) for p, b in fetched.items() if isinstance(b, Batches)}
+        left_ms = max(0, int((until_s - now_s()) * 1000) + 1)
+        if whole is None:
+            return fetched | await wait_for_any(context, ends, limits, timeout_ms=left_ms)
+        with context.app[TAILS].watching(whole, Tail.beyond(whole)) as has_changed:
+            fetched |= await wait_for_any(context, ends, limits, timeout_ms=left_ms, until=has_changed)
+        if not (has_changed.is_set() and _is_empty(fetched)):
+            return fetched
+        name = whole.name
+        if (whole := context.node.image.topics.get(whole.topic_id)) is None:
+            raise topic_not_found(name)
+        added = {p: Position(whole, p, EARLIEST) for p in range(len(positions), len(whole.partitions))}
+        positions.update(added)
+        starts = {p: end._replace(timestamp_ms=None) for p, end in ends.items()} | added
+
+
+def _is_empty(fetched: FetchResults) -> bool:
+    return all(isinstance(batches, Batches) and not batches.data for batches in fetched.values())
 
 
 def _raise_client_error(found: FetchResults) -> None:

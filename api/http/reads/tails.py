@@ -1,6 +1,7 @@
 """Waits for new records at the ends of partitions. All streams of a node that wait at the same offset share one wait.
 
 Long polls use these waits too, when the node has no memory for their own (`many_partitions.py`).
+A read of a whole topic also watches `Tail.beyond`, so that it learns of added partitions at once.
 
 Invariants: there is one wait for each partition, offset and isolation level, however many streams watch it. At most
 `REMOTE_WAITS_MAX` waits use connections to other nodes, because writes need those connections too. The batches that the
@@ -10,19 +11,21 @@ waits return are kept for the streams, up to `RECENT_BYTES_MAX` in total.
 from __future__ import annotations
 
 import asyncio
-from contextlib import nullcontext
+from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from aiohttp import web
 
 from api.http.protocol.errors import ApiError
 from api.http.protocol.in_flight import count_request_bytes
+from api.http.reads.isolation import READ_COMMITTED
 from api.http.reads.leader_reads import FetchQuery, fetch_batches
 from broker.access.audit import REQUESTER
 from broker.access.identity import Identity, node_principal
+from wire.identifiers import NO_OFFSET
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
     from uuid import UUID
 
     from api.http.reads.isolation import Isolation
@@ -55,6 +58,16 @@ class Tail(NamedTuple):
     offset: int
     isolation: Isolation
 
+    @classmethod
+    def beyond(cls, topic: Topic) -> Tail:
+        """Return the tail of the partition that would be added next. It changes as soon as that partition exists."""
+        return cls(topic.topic_id, len(topic.partitions), NO_OFFSET, READ_COMMITTED)
+
+
+class _Kept(NamedTuple):
+    number: int
+    batches: Batches
+
 
 class _Wait:
     __slots__ = ("task", "watchers")
@@ -71,8 +84,10 @@ class Tails:
         self._context = context
         self._waits: dict[Tail, _Wait] = {}
         self._remote_slots = asyncio.Semaphore(REMOTE_WAITS_MAX)
-        self._recent: dict[Tail, Batches] = {}
+        self._recent: dict[Tail, _Kept] = {}
         self._recent_bytes = 0
+        self.kept_count = 0
+        """How many results the waits have kept so far."""
 
     def watch(self, topic: Topic, tail: Tail, on_change: Callable[[], None]) -> None:
         """Call `on_change` once, as soon as there are records at `tail` or the partition can't be read there."""
@@ -92,9 +107,23 @@ class Tails:
             assert wait.task is not None
             wait.task.cancel()
 
-    def recent(self, tail: Tail) -> Batches | None:
-        """Return the batches that a recent wait has found at `tail`, or None if they are not kept."""
-        return self._recent.get(tail)
+    @contextmanager
+    def watching(self, topic: Topic, tail: Tail) -> Iterator[asyncio.Event]:
+        """Watch `tail` during the block. The event is set when it changes."""
+        has_changed = asyncio.Event()
+        self.watch(topic, tail, has_changed.set)
+        try:
+            yield has_changed
+        finally:
+            self.unwatch(tail, has_changed.set)
+
+    def recent(self, tail: Tail, *, since_count: int) -> Batches | None:
+        """Return the batches that a recent wait has found at `tail`, or None if they are not kept.
+
+        `since_count` is the `kept_count` at the stream's start. Earlier batches may have been trimmed by then.
+        """
+        kept = self._recent.get(tail)
+        return None if kept is None or kept.number < since_count else kept.batches
 
     async def _wait(self, topic: Topic, tail: Tail, wait: _Wait) -> None:
         # This wait serves the streams of many clients, so it fetches with the node's own identity. Each stream checks
@@ -102,13 +131,10 @@ class Tails:
         REQUESTER.set(Identity(node_principal(self._context.node.broker_id), "", is_node=True))
         held = count_request_bytes(self._context.in_flight)
         try:
-            while not self._context.is_draining:
-                found = await self._fetch(topic, tail)
-                if found.next_offset > tail.offset:
-                    self._keep(tail, found)
-                    break
-                if found.withheld_bytes:
-                    break  # each stream reads that batch in its own turn
+            if tail.offset == NO_OFFSET:
+                await self._wait_for_partition(tail)
+            else:
+                await self._wait_for_records(topic, tail)
         except Exception as error:  # noqa: BLE001 - a bug costs only this wait
             if not isinstance(error, ApiError):
                 self._context.tasks.on_client_bug(error)
@@ -122,9 +148,25 @@ class Tails:
             for on_change in wait.watchers:
                 on_change()
 
+    async def _wait_for_partition(self, tail: Tail) -> None:
+        """Return when the partition exists, or its topic is deleted."""
+        node = self._context.node
+        while tail.topic_id in node.image.topics and node.image.partition(tail.topic_id, tail.partition) is None:
+            await node.leader_changes.sleep(WAIT_MS / 1000)
+
+    async def _wait_for_records(self, topic: Topic, tail: Tail) -> None:
+        while not self._context.is_draining:
+            found = await self._fetch(topic, tail)
+            if found.next_offset > tail.offset:
+                self._keep(tail, found)
+                return
+            if found.withheld_bytes:
+                return  # each stream reads that batch in its own turn
+
     async def _fetch(self, topic: Topic, tail: Tail) -> Batches:
-        leader = self._context.node.image.leader_of(topic, tail.partition)
-        is_remote = leader is None or leader.broker_id != self._context.node.broker_id
+        # `topic` may be as old as the first stream that has waited here, so the leader comes from the latest image.
+        state = self._context.node.image.partition(tail.topic_id, tail.partition)
+        is_remote = state is None or state.leader != self._context.node.broker_id
         async with self._remote_slots if is_remote else nullcontext():
             wait_ms = WAIT_MS
             if is_remote:
@@ -136,11 +178,13 @@ class Tails:
 
     def _keep(self, tail: Tail, found: Batches) -> None:
         if (former := self._recent.pop(tail, None)) is not None:
-            self._recent_bytes -= len(former.data) + ENTRY_BYTES
-        self._recent[tail] = found
+            self._recent_bytes -= len(former.batches.data) + ENTRY_BYTES
+        self._recent[tail] = _Kept(self.kept_count, found)
+        self.kept_count += 1
         self._recent_bytes += len(found.data) + ENTRY_BYTES
         while self._recent_bytes > RECENT_BYTES_MAX:
-            self._recent_bytes -= len(self._recent.pop(next(iter(self._recent))).data) + ENTRY_BYTES
+            oldest = self._recent.pop(next(iter(self._recent)))
+            self._recent_bytes -= len(oldest.batches.data) + ENTRY_BYTES
 
 
 TAILS: Final = web.AppKey("tails", Tails)

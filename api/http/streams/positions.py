@@ -34,6 +34,14 @@ A leader that is down delays the stream by this time, but does not keep it from 
 Offsets = dict[int, int | str]
 
 
+def check_partitions_count(topic: Topic) -> None:
+    """Raise ApiError (400) if the topic has too many partitions for one stream."""
+    if len(topic.partitions) > PARTITIONS_MAX:
+        raise bad_request(
+            f"topic {topic.name!r} has more than {PARTITIONS_MAX} partitions: stream each partition separately"
+        )
+
+
 def text_of(offsets: Offsets) -> str:
     return ",".join(map(str, offsets.values()))
 

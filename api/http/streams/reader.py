@@ -18,6 +18,7 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.reads.leader_reads import EARLIEST, FetchQuery, fetch_batches
 from api.http.reads.tails import Tail
 from api.http.reads.time_spans import next_span
+from api.http.streams.positions import check_partitions_count
 from metadata.integers import MAX_INT32, MAX_INT64
 from runtime.background.backoff import pause_after_s
 
@@ -87,6 +88,9 @@ class StreamReader:
         self._unread = dict.fromkeys(offsets)
         """The partitions that may have unread records, as an ordered set. The first partition is read next."""
         self._watched: dict[int, tuple[Tail, Callable[[], None]]] = {}
+        self._next_partition: Tail | None = None
+        """The tail that is watched in order to learn of added partitions."""
+        self._first_kept_count = tails.kept_count
         self._retries: dict[int, asyncio.TimerHandle] = {}
         self._failures: dict[int, int] = {}
         self._throttled: set[int] = set()
@@ -194,9 +198,17 @@ class StreamReader:
 
     async def wait(self) -> None:
         """Wait until some partition may have records to read."""
-        if not self._unread:
-            self._changed.clear()
-            await self._changed.wait()
+        if self._unread:
+            return
+        if self._grows and self._next_partition is None:
+            self._next_partition = Tail.beyond(self._topic)
+            self._tails.watch(self._topic, self._next_partition, self._on_added_partition)
+        self._changed.clear()
+        await self._changed.wait()
+
+    def _on_added_partition(self) -> None:
+        self._next_partition = None
+        self._changed.set()
 
     def on_error(self, at: int, error: ApiError) -> StreamGap | None:
         """Handle a failed read of partition `at`, and return the `StreamGap` to report to the client, if there is one.
@@ -240,18 +252,23 @@ class StreamReader:
     def close(self) -> None:
         for tail, on_change in self._watched.values():
             self._tails.unwatch(tail, on_change)
+        if self._next_partition is not None:
+            self._tails.unwatch(self._next_partition, self._on_added_partition)
         for retry in self._retries.values():
             retry.cancel()
 
     def _follow_topic(self) -> None:
         """Start reading partitions that were added to the topic, if this stream follows the whole topic.
 
-        Raises ApiError (404) if the topic was deleted, even if a new topic has the same name.
+        Raises ApiError (404) if the topic was deleted, even if a new topic has the same name. Raises ApiError (400) if
+        the topic has got too many partitions for one stream.
         """
         topic = self._context.node.image.topics.get(self._topic.topic_id)
         if topic is None:
             raise topic_not_found(self._topic.name)
-        if self._grows:
+        self._topic = topic
+        if self._grows and len(topic.partitions) > len(self.offsets):
+            check_partitions_count(topic)
             for at in range(len(self.offsets), len(topic.partitions)):
                 self.offsets[at] = EARLIEST
                 self._unread[at] = None
@@ -259,7 +276,8 @@ class StreamReader:
     async def _fetch(self, at: int, max_bytes: int, max_records: int) -> Batches:
         offset = self.offsets[at]
         if isinstance(offset, int):
-            recent = self._tails.recent(Tail(self._topic.topic_id, at, offset, self._isolation))
+            tail = Tail(self._topic.topic_id, at, offset, self._isolation)
+            recent = self._tails.recent(tail, since_count=self._first_kept_count)
             if recent is not None:
                 return recent
         query = FetchQuery(offset, None, max_bytes, 1, 0, self._isolation, max_records)

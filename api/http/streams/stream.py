@@ -45,7 +45,14 @@ from api.http.routing.path_templates import PARTITION, TOPIC
 from api.http.routing.paths import ABOUT_TOPIC_ID, check_topic_id, find_partition, topic_id_header
 from api.http.streams import events
 from api.http.streams.events import LAST_EVENT_ID, LAST_EVENT_ID_PARAMETER, last_event_id, position_in
-from api.http.streams.positions import PARTITIONS_MAX, Offsets, find_offsets, parse_offsets, text_around, text_of
+from api.http.streams.positions import (
+    Offsets,
+    check_partitions_count,
+    find_offsets,
+    parse_offsets,
+    text_around,
+    text_of,
+)
 from api.http.streams.reader import Piece, StreamGap, StreamReader
 from api.http.streams.search import SEARCHES, SLICE_BYTES, batches_to_parse, count_records, select
 from api.http.streams.search_query import SearchQuery, filter_of
@@ -157,10 +164,8 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
     media_type = negotiate(request, EVENT_STREAM, NDJSON)
     check_topic_id(topic, query.topic_id)
     partitions = list(range(len(topic.partitions))) if is_whole else [find_partition(request, topic)]
-    if len(partitions) > PARTITIONS_MAX:
-        raise bad_request(
-            f"topic {topic.name!r} has more than {PARTITIONS_MAX} partitions: stream each partition separately"
-        )
+    if is_whole:
+        check_partitions_count(topic)
     last_id, is_recreated = position_in(last_event_id(request), topic.topic_id)
     if not last_id and query.offset is not None:
         position, is_recreated = position_in(query.offset, topic.topic_id)

@@ -7,6 +7,7 @@ import pytest
 
 from api.http.protocol.errors import ApiError
 from api.http.protocol.in_flight import HttpBytesInFlight, count_request_bytes
+from api.http.reads.tails import Tails
 from api.http.streams.reader import StreamReader
 
 REACHED, UNREACHED, NO_LEADER = 1, 2, -1
@@ -24,7 +25,7 @@ class Reader(StreamReader):
         )
         offsets = dict.fromkeys(range(len(leaders)), 0)
         count_request_bytes(HttpBytesInFlight(1 << 20))
-        super().__init__(SimpleNamespace(node=node), None, topic, offsets, isolation=None, grows=False)
+        super().__init__(SimpleNamespace(node=node), Tails(None), topic, offsets, isolation=None, grows=False)
         self.leaders, self.status, self.fetched = leaders, status, []
 
     async def _fetch(self, at, *_limits):
