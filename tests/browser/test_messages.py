@@ -8,6 +8,7 @@ import subprocess
 import pytest
 from playwright.async_api import expect
 
+from tests.browser.controls import ask
 from tests.browser.messages_page import TOPICS, address, create, octets, rows, text, write
 from tests.faults.harness.cluster import KRAFT
 
@@ -173,6 +174,19 @@ async def test_an_error_says_what_the_api_says_and_keeps_what_was_typed(tab, clu
 def produce_from(cluster, topic, file):
     command = [KRAFT, "-b", cluster.servers, "produce", topic, "--input", "ndjson"]
     return subprocess.run(command, input=file.read_bytes(), capture_output=True, check=True).stdout.decode()
+
+
+async def test_a_saved_list_counts_the_partitions_that_were_just_added(tab, cluster):
+    create(cluster, "widened", partitions=2)
+    write(cluster, "widened", {"value": text("tea")})
+    await tab.goto(address(cluster, "widened"))
+    await expect(tab.get_by_text("1 record")).to_be_visible()
+    await tab.get_by_role("button", name="Export").click()
+    ask(cluster, "PATCH", "/topics/widened", {"partitions_count": 5})
+    async with tab.expect_download() as saving:
+        await tab.get_by_role("button", name="Save").click()
+    saved = await (await saving.value).path()
+    assert json.loads(saved.read_text())["partitions_count"] == 5
 
 
 async def test_the_list_is_saved_in_the_order_of_its_partitions_whatever_the_times_are(tab, cluster):

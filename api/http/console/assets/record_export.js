@@ -9,7 +9,7 @@ import { element, show } from "./elements.js";
 import { counted } from "./format.js";
 import { announce } from "./notices.js";
 import { fromBase64, textOf } from "./octets.js";
-import { formatOf, readStored } from "./record_reader.js";
+import { findPartitions, formatOf, readStored } from "./record_reader.js";
 import { addressOf } from "./request.js";
 
 const END_OF_TIME_MS = Date.UTC(9999, 0);
@@ -29,11 +29,12 @@ export async function openExport(view, partitions, records, signal) {
     const stored = await readStored(topic, records.toSorted(asWritten), { signal, skipsDeleted: true });
     if (stored.length < records.length)
       announce(`The file lacks ${counted(records.length - stored.length, "record")}, deleted meanwhile.`, "warning");
+    const latestPartitions = await findPartitions(topic, null, signal); // the page may not know of added ones yet
     const withNumbers = new Set(records.filter((record) => hasNumberAsKey(topic, record)).map(placeOf));
     const lines = stored.map((record) => ({
       ...lineOf(topic, record),
       ...(withNumbers.has(placeOf(record)) && { key_schema: null }),
-      partitions_count: partitions.length,
+      partitions_count: latestPartitions.length,
     }));
     download(
       `${topic}.jsonl`,
