@@ -15,6 +15,7 @@ from tests.api.http.harness.real_groups import group_cluster
 from tests.waiting import until
 
 
+@pytest.mark.plants_bug
 async def test_a_bug_in_a_task_of_the_http_api_stops_the_node(tmp_path, monkeypatch):
     async def take_samples(*_):
         raise KeyError("planted")

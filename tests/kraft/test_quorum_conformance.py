@@ -180,6 +180,7 @@ async def test_requests_reach_the_handler_of_any_node_and_of_this_one(cluster):
 
 @pytest.mark.sampled(1)
 @without_five
+@pytest.mark.plants_bug
 async def test_a_failed_request_has_a_reason(cluster):
     await cluster.leader()
     observer = observer_of(cluster)

@@ -24,6 +24,7 @@ from pathlib import Path
 
 from kraft_log.core.release import VERSION
 from tests.kubernetes.control_plane import CHART, NAMESPACE, ControlPlane
+from tests.node_bugs import inherited_variables
 
 IMAGE_COMMAND = ["/etc/kafka/docker/run"]
 IMAGE_VARIABLES = {"PATH": "/opt/kraft/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/home/appuser"}
@@ -203,6 +204,7 @@ class Pod:
                 steps += [["mkdir", "-p", mount["mountPath"]]]
                 steps += [["mount", "--bind", str(self._filled(volume)), mount["mountPath"]]]
         self._variables = IMAGE_VARIABLES | self._kubelet.images[self._container["image"]] | self._own_variables()
+        self._variables |= inherited_variables()
         words = [*self._container.get("command", IMAGE_COMMAND), *self._container.get("args", ())]
         steps += [["cd", "/"], ["exec", *self._as_user, *(expanded(word, self._variables) for word in words)]]
         script = " && ".join(map(shlex.join, steps))

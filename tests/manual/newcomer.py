@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.manual.blocks import PROJECT, RUNNABLE_LANGUAGES, Block, blocks_of, missing_lines
+from tests.node_bugs import inherited_variables
 
 NAMESPACES = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 PYTHON_VARIABLE = "KRAFT_TEST_PAGE_PYTHON"
@@ -73,6 +74,7 @@ class Terminal:
             "PWD": str(work),
             "LANG": "C.UTF-8",
             "PYTHONUNBUFFERED": "1",
+            **inherited_variables(),
         }
         if imitation := os.environ.get(IMITATION_VARIABLE):
             self._environment |= {"PYTHONPATH": imitation, "KRAFT_TEST_FULL_SYNCS": os.environ["KRAFT_TEST_FULL_SYNCS"]}

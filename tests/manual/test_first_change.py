@@ -10,6 +10,7 @@ from tests.packaging.wheels import PROJECT, run
 
 
 @pytest.mark.regression
+@pytest.mark.plants_bug
 def test_the_seed_of_the_page_finds_the_planted_bug(tmp_path):
     page = (PROJECT / "CONTRIBUTING.md").read_text(encoding="utf-8")
     right, wrong = re.search(r"```diff\n-(.*)\n\+(.*)\n", page).groups()

@@ -150,6 +150,7 @@ def test_the_modules_translate_to_c_outside_the_checkout(tmp_path):
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(bool(obstacle()), reason=f"needs compiled modules, but {obstacle()}")
+@pytest.mark.plants_bug
 def test_with_a_compiler_the_wheel_belongs_to_this_machine_and_nodes_run_it(checkout, tmp_path):
     environment = environment_with_dependencies(tmp_path / "environment")
     wheel = build_wheel(checkout, tmp_path / "dist", KRAFT_COMPILED="yes")

@@ -35,6 +35,7 @@ def find(mutant: Mutant, record_property) -> None:
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("mutant", [one for one in UNMASKED if one.name in QUICKLY_FOUND], ids=lambda one: one.name)
+@pytest.mark.plants_bug
 def test_a_bug_is_found(mutant: Mutant, record_property) -> None:
     find(mutant, record_property)
 
@@ -42,6 +43,7 @@ def test_a_bug_is_found(mutant: Mutant, record_property) -> None:
 @pytest.mark.long
 @pytest.mark.timeout(2_400)
 @pytest.mark.parametrize("mutant", [one for one in UNMASKED if one.name not in QUICKLY_FOUND], ids=lambda one: one.name)
+@pytest.mark.plants_bug
 def test_a_bug_that_hides_better_is_found(mutant: Mutant, record_property) -> None:
     find(mutant, record_property)
 

@@ -44,6 +44,7 @@ class RecordingController:
     """A controller that records with which silences it was activated."""
 
     undecided = ()
+    hold = SimpleNamespace(broker_ids=lambda _now_ms: ())
 
     def __init__(self) -> None:
         self.activations: asyncio.Queue[dict[int, int]] = asyncio.Queue()
@@ -52,6 +53,9 @@ class RecordingController:
     def activate(self, _: Image, now_ms: int, last_contact_ms: dict[int, int]) -> None:
         assert now_ms >= max(last_contact_ms.values(), default=0)
         self.activations.put_nowait(last_contact_ms)
+
+    def awaited_brokers(self, *_: Any) -> tuple[()]:
+        return ()
 
     def upgrade_new_cluster(self, *_: Any) -> None:
         return None

@@ -100,7 +100,7 @@ async def test_s21_a_damaged_replica_keeps_its_records_until_it_has_copied_them(
         await until(lambda: replica.log.log_end_offset == 10)
         disk = replica.log.disk
         with monkeypatch.context() as patch:
-            patch.setattr(fetchers, "follow", lambda *_: None)  # the leader does not answer
+            patch.setattr(fetchers, "follow", lambda *_, **__: None)  # the leader does not answer
             if not has_space:
                 patch.setattr(type(disk.storage), "free_bytes", lambda *_: disk.reserved_bytes + 5000)
             if has_lost_redo_log:
@@ -126,7 +126,7 @@ async def test_s21_a_damaged_replica_keeps_the_records_that_its_next_leader_lack
         await three.send(topic_id, b"b")
         replica = await three.replica(damaged, topic_id)
         with monkeypatch.context() as patch:
-            patch.setattr(three.nodes[damaged]._fetchers, "follow", lambda *_: None)
+            patch.setattr(three.nodes[damaged]._fetchers, "follow", lambda *_, **__: None)
             mark_damaged(replica.log, 0)
             await until(lambda: replica.log.damaged_from is None)
             mark_damaged((await three.leading(topic_id)).log, 0)

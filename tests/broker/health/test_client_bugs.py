@@ -15,6 +15,8 @@ from logstore.partition_log import PartitionLog
 from runtime.tls.transport import SharedBuffersError
 from wire.errors import ErrorCode, RefusedError
 
+pytestmark = pytest.mark.plants_bug
+
 APPEND = "logstore.partition_log.append"
 CONNECTION = "api.kafka.connection._handle"
 

@@ -8,5 +8,6 @@ from tests.faults.connections.planted_bugs import check_planted_bugs
 
 
 @pytest.mark.regression
+@pytest.mark.plants_bug
 def test_l11_only_a_bug_below_an_append_stops_the_process(form):
     check_planted_bugs(form(1)[1], sys.executable)

@@ -32,6 +32,8 @@ from wire.messages.init_producer_id import InitProducerIdRequest
 from wire.messages.share_acknowledge import AcknowledgePartition, AcknowledgeTopic
 from wire.messages.share_fetch import ShareFetchRequest
 
+pytestmark = pytest.mark.plants_bug
+
 TIMEOUT_S = 12
 GRACE_S = 10
 

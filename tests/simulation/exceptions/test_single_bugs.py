@@ -14,6 +14,8 @@ from tests.simulation.exceptions.scenarios.transactions import Transactions
 from tests.simulation.exceptions.trial import Trial
 from tests.simulation.exceptions.world import simulated_world
 
+pytestmark = pytest.mark.plants_bug
+
 SHARD = "broker/coordination/shard.py"
 
 

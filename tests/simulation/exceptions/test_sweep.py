@@ -14,6 +14,7 @@ PARTS_COUNT = 30
 @pytest.mark.long
 @pytest.mark.suite("exceptions")
 @pytest.mark.parametrize("part", range(1, PARTS_COUNT + 1))
+@pytest.mark.plants_bug
 def test_l11_an_exception_at_any_line_leaves_no_half_change(part):
     # The sweep forks at every line, so it needs a small process without threads.
     sweep = subprocess.run(

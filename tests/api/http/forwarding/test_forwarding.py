@@ -135,6 +135,7 @@ async def test_a_client_that_prefers_a_redirect_is_redirected_to_the_leader(led_
 # -- S15: a produce reaches the leader at most once --------------------------------------------------------------------
 
 
+@pytest.mark.plants_bug
 async def test_a_refusal_of_the_leader_is_passed_on(led_by_two):
     api = led_by_two
     leader = api.cluster.nodes[1]

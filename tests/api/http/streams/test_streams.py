@@ -186,6 +186,7 @@ async def test_a_stopping_node_ends_its_streams(api):
         assert await events.response.content.read() == b""
 
 
+@pytest.mark.plants_bug
 async def test_no_second_answer_follows_in_a_stream_that_fails(api, monkeypatch):
     """A bug closes the connection, so that the client sees that the stream is not complete."""
 
@@ -359,7 +360,8 @@ async def test_streams_share_their_waits_and_leave_none_behind(two_nodes):
     waits = api.cluster.apps[0][tails.TAILS]._waits
     for _ in range(3):
         async with stream_of(api) as one, stream_of(api) as other:
-            await until(lambda: [len(wait.watchers) for wait in waits.values()] == [2, 2])
+            # The third wait is for added partitions.
+            await until(lambda: [len(wait.watchers) for wait in waits.values()] == [2, 2, 2])
             await send(api, b"a", partition=1)
             assert await one.values(1) == await other.values(1) == ["a"]
         for partition in (0, 1):

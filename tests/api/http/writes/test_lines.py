@@ -313,6 +313,7 @@ async def test_every_failure_of_an_append_gets_503(api, cluster, failure, outcom
     assert (response.body["outcome"], response.body["message"]) == (outcome, failure.message)
 
 
+@pytest.mark.plants_bug
 async def test_a_bug_gets_503_so_that_the_shipper_keeps_its_lines(api, cluster, monkeypatch):
     await api.topic()
     monkeypatch.setattr(lines, "json_values", lambda _: 1 / 0)

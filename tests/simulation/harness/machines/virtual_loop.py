@@ -11,11 +11,15 @@ process.
 
 import asyncio
 import contextlib
+import os
 import weakref
 from collections.abc import Callable, Iterator
 from contextvars import Context, ContextVar, copy_context
 from typing import Any, TypeVar
+from unittest.mock import patch
 
+from broker.health.client_bugs import EXPECTED
+from broker.health.failure_file import FILE_VARIABLE, list_failure
 from runtime.background.client_tasks import CLIENT_TASKS
 
 CURRENT_PROCESS: ContextVar["OsProcess | None"] = ContextVar("CURRENT_PROCESS", default=None)
@@ -221,14 +225,18 @@ class VirtualLoop(asyncio.BaseEventLoop):
     def _on_exception(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         if (error := context.get("exception")) is not None:
             self.bugs.append(error)
+            if not isinstance(error, EXPECTED):
+                list_failure(None, error)
 
     def end(self) -> None:
         """Close all unfinished coroutines and the loop."""
         self.set_exception_handler(lambda *_: None)
-        for task in {*self._unfinished, *asyncio.all_tasks(self)}:
-            task._log_destroy_pending = False
-            with contextlib.suppress(BaseException):
-                task.get_coro().close()  # type: ignore[union-attr] # a coroutine, since nothing else is run here
+        with patch.dict(os.environ):
+            os.environ.pop(FILE_VARIABLE, None)  # what fails now is no bug, because a real process would be gone
+            for task in {*self._unfinished, *asyncio.all_tasks(self)}:
+                task._log_destroy_pending = False
+                with contextlib.suppress(BaseException):
+                    task.get_coro().close()  # type: ignore[union-attr] # a coroutine, since nothing else is run here
         for task in [task for task in CLIENT_TASKS if task.get_loop() is self]:
             del CLIENT_TASKS[task]  # the callback that would remove it never runs
         self._unfinished.clear()
