@@ -132,6 +132,7 @@ def count_lost(disk: Ext4, cluster: Cluster, topic: str) -> int:
     return len(acknowledged - set(finals[0].records))
 
 
+@pytest.mark.plants_bug
 def test_one_node_with_the_defaults_loses_records_only_without_the_replay(disk: Ext4, tmp_path: Path):
     """The control shows that these power failures do take back what only the redo log has."""
     with cluster_on(disk, 1) as cluster:

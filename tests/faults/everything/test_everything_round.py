@@ -59,6 +59,7 @@ def test_s31_followers_serve_only_committed_records_while_a_node_stands_still(tm
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(not replica.__file__.endswith(".py"), reason="a compiled class can't be patched")
+@pytest.mark.plants_bug
 def test_s31_a_follower_that_serves_beyond_its_high_watermark_is_found(tmp_path, monkeypatch):
     (tmp_path / "planted").mkdir()
     (tmp_path / "planted/sitecustomize.py").write_text(BEYOND_THE_HIGH_WATERMARK)
