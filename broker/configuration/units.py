@@ -13,6 +13,10 @@ _POWERS: Final = {"k": 1, "m": 2, "g": 3, "t": 4}
 _DURATION: Final = re.compile(_NUMBER + r"(?P<unit>ms|s|m|h|d|w)", re.IGNORECASE)
 _UNIT_MS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 _PLAIN: Final = re.compile(r"[+-]?\d*")
+_DOUBLE: Final = re.compile(r"[\d.]+([eE][+-]?\d+)?")
+"""Kafka writes the cleaner's rate in this form."""
+_SIZE_KEYS: Final = (".bytes", ".buffer.size", ".receive.size")
+_RATE_KEYS: Final = (".bytes.per.second", ".throttled.rate")
 
 
 class AmbiguousUnitError(ValueError):
@@ -26,13 +30,19 @@ class AmbiguousUnitError(ValueError):
 
 
 def without_unit(key: str, value: str) -> str:
-    """Return the value with its unit converted: to milliseconds for a key `*.ms`, and to bytes for `*.bytes`.
+    """Return the value with its unit converted: to milliseconds for a key `*.ms`, and to bytes for a size or a rate.
 
     The values of other keys are returned unchanged.
     """
-    if _PLAIN.fullmatch(value) or not key.endswith((".ms", ".bytes")):
+    if _PLAIN.fullmatch(value):
         return value
-    return str(parse_milliseconds(value) if key.endswith(".ms") else _size(value))
+    if key.endswith(".ms"):
+        return str(parse_milliseconds(value))
+    if key.endswith(_SIZE_KEYS):
+        return str(_size(value))
+    if key.endswith(_RATE_KEYS) and not _DOUBLE.fullmatch(value):
+        return str(parse_bytes_per_s(value))
+    return value
 
 
 def parse_bytes_per_s(text: str) -> int:

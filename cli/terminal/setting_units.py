@@ -11,7 +11,7 @@ from broker.configuration.units import without_unit
 
 
 def parse_setting(text: str) -> str:
-    """Convert the numbers in `key=value` to the key's unit: milliseconds for `*.ms`, bytes for `*.bytes`."""
+    """Convert the numbers in `key=value` to the key's unit: milliseconds for `*.ms`, bytes for sizes and rates."""
     key, equals, value = (part.strip() for part in text.partition("="))
     if not equals or "${" in value:  # the node replaces a variable of a config provider
         return text

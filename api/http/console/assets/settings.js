@@ -8,15 +8,16 @@ import { bytes, counted, exactDuration } from "./format.js";
 import { announce, attempt } from "./notices.js";
 import { prose } from "./prose.js";
 import { call } from "./request.js";
-import { takesUnit, withoutUnit } from "./units.js";
+import { unitOf, withoutUnit } from "./units.js";
 
 const SPREAD_MS = 1000;
 const FOR_ALL_NODES = "DYNAMIC_DEFAULT_BROKER_CONFIG";
 const FOR_ONE_NODE = "DYNAMIC_BROKER_CONFIG";
 const NUMBERS = ["INT", "LONG", "SHORT", "DOUBLE"];
 const UNIT_HINTS = {
-  ms: "You can add a unit, as in 90s, 12h or 30d.",
-  bytes: "You can add a unit, as in 500MB or 1GiB.",
+  "ms": "You can add a unit, as in 90s, 12h or 30d.",
+  "bytes": "You can add a unit, as in 500MB or 1GiB.",
+  "bytes/s": "You can add a unit, as in 50MB or 10MiB/s.",
 };
 const CHOICES = { "share.order": ["none", "key"] };
 const NAMES_IN_CODE = {
@@ -250,12 +251,12 @@ function change(setting, scopes, readSettings) {
     : textInput({
         value: value ?? "",
         autofocus: true,
-        inputMode: NUMBERS.includes(setting.type) && !takesUnit(name) ? "numeric" : "text",
+        inputMode: NUMBERS.includes(setting.type) && !unitOf(name) ? "numeric" : "text",
       });
   const reading = element("small");
   const isEdited = watchEdits(input);
   const typedValue = () => (isEdited() ? withoutUnit(name, input.value) : (value ?? ""));
-  const unitHint = NUMBERS.includes(setting.type) && takesUnit(name) ? UNIT_HINTS[name.split(".").at(-1)] : "";
+  const unitHint = NUMBERS.includes(setting.type) && unitOf(name) ? UNIT_HINTS[unitOf(name)] : "";
   const useDefault = checkbox({ onchange: () => (input.disabled = scope.disabled = useDefault.checked) });
   input.addEventListener("input", showReading);
   showReading();
@@ -285,7 +286,8 @@ function change(setting, scopes, readSettings) {
       throw new Error("The present value is hidden. Enter a new one, or cancel to keep it.");
     if (!isAccepted) await checkUnchanged();
     await call(chosenScope().operation, chosenScope().parameters, { body: alteration() }).catch((error) => {
-      throw error.status === 400 && unitHint ? new Error(`${error.message}. ${unitHint}`) : error;
+      const isNumber = /^-?\d+$/.test(typedValue());
+      throw error.status === 400 && unitHint && !isNumber ? new Error(`${error.message}. ${unitHint}`) : error;
     });
     const caveat = chosenScope().source === FOR_ALL_NODES && (await describeOverrides(name));
     if (!caveat) return `${name} is changed.`;
@@ -329,5 +331,7 @@ function valueText(name, value) {
   if (value === null || value === "" || !Number.isInteger(number) || number < 1000) return value ?? "";
   if (number >= Number.MAX_SAFE_INTEGER) return "no limit";
   if (name.endsWith(".ms")) return `${value} (${exactDuration(number).replaceAll(" ", "\u00a0")})`;
-  return name.endsWith("bytes") ? `${value} (${bytes(number).replace(" ", "\u00a0")})` : value;
+  const size = bytes(number).replace(" ", "\u00a0");
+  if (unitOf(name) === "bytes/s") return `${value} (${size}/s)`;
+  return unitOf(name) === "bytes" ? `${value} (${size})` : value;
 }

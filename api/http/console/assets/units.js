@@ -12,12 +12,19 @@ const UNITS_MS = [
 const SIZE = /^(\d{1,12}(?:\.\d{1,6}(?=\s*[kmgt]))?)\s*(?:([kmgt])(i)?)?b?$/i;
 const POWERS = { k: 1, m: 2, g: 3, t: 4 };
 
-export const takesUnit = (name) => /\.(ms|bytes)$/.test(name);
+/** What a setting counts, by its name: "ms", "bytes", "bytes/s", or null if it takes no unit. */
+export function unitOf(name) {
+  if (name.endsWith(".ms")) return "ms";
+  if (/\.(bytes|buffer\.size|receive\.size)$/.test(name)) return "bytes";
+  return /\.(bytes\.per\.second|throttled\.rate)$/.test(name) ? "bytes/s" : null;
+}
 
 /** Returns the value in milliseconds or bytes. Any other text stays as it is, so that the node says what is wrong. */
 export function withoutUnit(name, text) {
-  if (!takesUnit(name)) return text;
-  const number = name.endsWith(".ms") ? parseMilliseconds(text.trim()) : parseBytes(text.trim());
+  const unit = unitOf(name);
+  if (unit === null) return text;
+  const amount = unit === "bytes/s" ? text.trim().replace(/\/s$/i, "") : text.trim();
+  const number = unit === "ms" ? parseMilliseconds(amount) : parseBytes(amount);
   return Number.isSafeInteger(number) ? String(number) : text;
 }
 
