@@ -5,7 +5,7 @@ the default, which applies to all who have no quota of their own. `POST /quotas:
 none, and removes a limit that is given as null.
 """
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 
 import msgspec
 from aiohttp import web
@@ -99,12 +99,13 @@ def _entity_of(data: QuotaEntityData) -> QuotaEntity:
 
 
 async def _consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
-    """Yield each removed limit in whose place another quota applies."""
+    """Yield each default limit that gets stricter, and each removed limit in whose place another quota applies."""
     body = await proposed.body(AlteredQuotas)
     if body.validate_only or len(body.data) > MAX_ACLS_PER_COMMAND:
         return
     before = proposed.node.image.access.quotas
     after = dict(before)
+    present = QuotaRules(before)
     removed = []
     for quota in body.data:
         entity = _entity_of(quota.entity)
@@ -112,15 +113,35 @@ async def _consequences(proposed: ProposedRequest) -> AsyncIterator[Consequence]
         own = before.get(entity, {})
         after[entity] = {key: limit for key, limit in {**own, **changes}.items() if limit is not None}
         removed += [(entity, key) for key in own if key not in after[entity]]
+        for consequence in _of_stricter_default(present, entity, changes):
+            yield consequence
     rules = QuotaRules(after) if removed else None
     for entity, key in removed:
         if rules is not None and (limit := rules.limit_without_own(key, entity)) is not None:
-            names = msgspec.structs.asdict(entity).items()
-            owner = " and ".join(f"{field} {name or '(default)'}" for field, name in names if name is not None)
+            owner = _owner_text(entity)
             sentence = (
                 f"Without its own {key}, {owner} is not unlimited: a more general quota of {limit:,.15g} applies."
             )
             yield clients_stop(sentence, is_destructive=False)
+
+
+def _of_stricter_default(present: QuotaRules, entity: QuotaEntity, changes: QuotaChanges) -> Iterator[Consequence]:
+    """Yield each new or lower limit of a default quota, because it slows down clients that nobody has named."""
+    if ANY not in (entity.user, entity.client_id, entity.ip):
+        return
+    for key, limit in changes.items():
+        former = present.limit_without_own(key, entity)
+        if limit is not None and (former is None or limit < former):
+            sentence = (
+                f"The quota of {_owner_text(entity)} holds for all clients that have no more specific quota. "
+                f"It slows them down to a {key} of {limit:,.15g} at each node."
+            )
+            yield clients_stop(sentence, is_destructive=False)
+
+
+def _owner_text(entity: QuotaEntity) -> str:
+    names = msgspec.structs.asdict(entity).items()
+    return " and ".join(f"{field} {name or '(default)'}" for field, name in names if name is not None)
 
 
 @route(

@@ -150,6 +150,21 @@ async def test_a_stream_is_read_more_slowly(api, cluster, clock):
         assert await connection.read_chunk() == b"", "the end does not wait"
 
 
+async def test_a_new_or_lower_default_quota_is_a_consequence(api):
+    async def warnings(user, rate):
+        body = {"data": [{"entity": {"user": user}, "limits": {"producer_byte_rate": rate}}]}
+        changes = [{"method": "POST", "path": "/v3/clusters/-/quotas:alter", "body": body}]
+        answer = await api("POST", "/v3/clusters/-/changes:preview", json={"changes": changes})
+        return [consequence["sentence"] for consequence in answer.body["consequences"]]
+
+    (warning,) = await warnings(None, 1)
+    assert warning.endswith("It slows them down to a producer_byte_rate of 1 at each node.")
+    await limit(api, {"user": None}, producer_byte_rate=KIB)
+    assert len(await warnings(None, KIB - 1)) == 1
+    assert await warnings(None, 2 * KIB) == []
+    assert await warnings("alice", 1) == []
+
+
 async def test_quotas_are_listed_changed_and_removed(api):
     await limit(api, {"user": "ann", "client_id": None}, producer_byte_rate=5, request_percentage=1.5)
     await limit(api, {"user": "ann", "client_id": None}, producer_byte_rate=6)
