@@ -98,7 +98,7 @@ class HttpSettings:
     trusts_own_machine: bool = True
     """Whether clients on this machine need no login despite `needs_login`. They never do while none is possible."""
     acls_may_waive_login: bool = True
-    """Whether enforced ACLs decide about anonymous clients on other machines. Not with `http.anonymous=local`."""
+    """Whether enforced ACLs that name `ANONYMOUS` let in clients that need a login. Not with `http.anonymous=local`."""
     principal_of_certificate: Callable[[bytes], str] | None = None
     """The function that maps a client's certificate (in DER) to its principal.
 

@@ -71,6 +71,16 @@ async def remove_acls(
     return found
 
 
+async def check_stays_named(requester: Requester, state: AccessState, acl_filter: AclFilter) -> None:
+    """Raise RefusedError if a removal would lock out a requester to whom ACLs for `*` allow nothing.
+
+    The controller's check would count those ACLs, because it does not know how the requester has connected.
+    """
+    removed = await keep(_is_of_cluster, await select_acls(acl_filter, state.acls))
+    after = structs.replace(state, acls=state.acls.changed(removed=removed))
+    check_not_locked_out(requester, after, must_be_named=True)
+
+
 async def _ask_all(ask: Ask, state: AccessState, requests: Sequence[AlterAclsRequest]) -> None:
     """Send the parts of one change. If a later part would lock the requester out, refuse before the first."""
     if len(requests) > 1 and (requester := requests[0].requester) is not UNSET:

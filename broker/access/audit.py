@@ -56,11 +56,13 @@ Entry: TypeAlias = Refusal | FailedLogin
 
 
 class _Repeats:
-    __slots__ = ("count", "logged_s", "total")
+    __slots__ = ("count", "logged_s", "must_be_named", "total")
 
-    def __init__(self, logged_s: float, total: int = 1) -> None:
+    def __init__(self, logged_s: float) -> None:
         self.logged_s = logged_s
-        self.total = total
+        self.total = 1
+        self.must_be_named = False
+        """Whether one of the refused clients was one for which ACLs for `*` do not count."""
         self.count = 0
         """How often the refusal has happened again since its last line in the log."""
 
@@ -86,15 +88,17 @@ class Audit:
         name: str,
         *,
         control: AccessControl,
+        must_be_named: bool = False,
     ) -> None:
         """Count and log that the identity lacks a right. With `control` REPORT the request was served nevertheless."""
         name = name[:LOGGED_NAME_CHARACTERS]
         is_enforced = control is AccessControl.ON
-        self._count(
-            Refusal(
-                identity.principal, identity.host, operation.name, resource_type.name, name, is_enforced=is_enforced
-            )
+        refusal = Refusal(
+            identity.principal, identity.host, operation.name, resource_type.name, name, is_enforced=is_enforced
         )
+        self._count(refusal)
+        if must_be_named and refusal in self._repeats:
+            self._repeats[refusal].must_be_named = True
 
     def login_failed(self, failed: FailedLogin) -> None:
         """Count and log that a client has failed to log in."""
@@ -105,6 +109,10 @@ class Audit:
         rights = ((entry, repeats.total) for entry, repeats in self._repeats.items() if isinstance(entry, Refusal))
         latest = heapq.nlargest(LISTED_MAX, rights, key=lambda item: item[1])
         return [structs.replace(refusal, count=total) for refusal, total in latest]
+
+    def must_be_named(self, refusal: Refusal) -> bool:
+        """Return whether one of `refusals` needs an ACL that names its principal, because one for `*` won't do."""
+        return self._repeats[structs.replace(refusal, count=0)].must_be_named
 
     def _count(self, entry: Entry) -> None:
         if (repeats := self._repeats.get(entry)) is not None:
@@ -145,7 +153,8 @@ class Audit:
                 del self._repeats[entry]
             elif self._has_line_for(entry):
                 self._write(entry, repeated=self._repeats[entry].count)
-                self._repeats[entry] = _Repeats(now_s, self._repeats[entry].total)
+                self._repeats[entry].logged_s = now_s
+                self._repeats[entry].count = 0
         self._is_sweep_due = bool(self._repeats)
         if self._is_sweep_due:
             self._set_timer(SWEEP_S, self._sweep)

@@ -36,7 +36,7 @@ PARTITION_BYTES: Final = 50
 """About how many bytes each partition of a transaction adds to an answer."""
 
 
-class Selection(Struct, frozen=True, kw_only=True):
+class Selection(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The query for one page of transactional ids.
 
     It selects up to `limit` ids that are in one of `states`, contain the text `contains`, and that `client` may
@@ -49,6 +49,8 @@ class Selection(Struct, frozen=True, kw_only=True):
     after: str
     """Where the page begins: the result of `position_of` for the last id of the previous page."""
     limit: int
+    must_be_named: bool = False
+    """Whether ACLs for `*` allow the client nothing. A coordinator that does not know this field ignores it."""
 
 
 class Entry(NamedTuple):
@@ -241,16 +243,21 @@ class TransactionSearch:
             if (
                 transaction.state in selection.states
                 and (not wanted or wanted in name.casefold())
-                and self._may_see(selection.client, name)
+                and self._may_see(selection, name)
             ):
                 found.total_count += 1
                 position = position_of(name)
                 if position > selection.after and (found.next_after is None or position < found.next_after):
                     found.entries.append(Entry(transaction, self._node.broker_id))
 
-    def _may_see(self, client: Identity, name: str) -> bool:
+    def _may_see(self, selection: Selection, name: str) -> bool:
         return self._authorizer.is_off or self._authorizer.may(
-            client, Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, name, logs_refusal=False
+            selection.client,
+            Operation.DESCRIBE,
+            ResourceType.TRANSACTIONAL_ID,
+            name,
+            logs_refusal=False,
+            must_be_named=selection.must_be_named,
         )
 
 

@@ -48,9 +48,11 @@ class Decision(NamedTuple):
 class AclRules:
     """Checks rights against one `AclSet`, and caches the decisions. Create a new instance when the ACLs change."""
 
-    def __init__(self, acls: AclSet, *, allow_if_no_acl: bool = False) -> None:
+    def __init__(self, acls: AclSet, *, allow_if_no_acl: bool = False, must_be_named: bool = False) -> None:
+        """With `must_be_named`, only an ACL that names the principal allows anything. A deny for `*` still holds."""
         self.acls = acls
-        self._allow_if_no_acl = allow_if_no_acl
+        self._allow_if_no_acl = allow_if_no_acl and not must_be_named
+        self._must_be_named = must_be_named
         self._decisions: dict[tuple[str, str, Operation, ResourceType, str | None], bool] = {}
 
     def allows(self, principal: str, host: str, operation: Operation, resource_type: ResourceType, name: str) -> bool:
@@ -133,7 +135,7 @@ class AclRules:
             for acl in acls:
                 entry = acl.entry
                 if entry.permission is Permission.ALLOW:
-                    if entry.operation in allowed_by and _is_from(entry.host, host):
+                    if entry.operation in allowed_by and _is_from(entry.host, host) and self._may_allow(acl):
                         allowing.append(acl)
                 elif entry.operation in (operation, Operation.ALL) and _is_from(entry.host, host):
                     denying.append(acl)
@@ -159,8 +161,11 @@ class AclRules:
             acl.pattern == any_resource
             or (acl.pattern not in denied and not any(acl.pattern.name[:length] in prefixes for length in lengths))
             for acl in acls
-            if acl.entry.permission is Permission.ALLOW
+            if acl.entry.permission is Permission.ALLOW and self._may_allow(acl)
         )
+
+    def _may_allow(self, acl: Acl) -> bool:
+        return not (self._must_be_named and acl.entry.principal == ANY_PRINCIPAL)
 
     def _keep(self, key: tuple[str, str, Operation, ResourceType, str | None], *, is_allowed: bool) -> None:
         if len(key[4] or "") <= KEPT_NAME_CHARACTERS:

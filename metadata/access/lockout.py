@@ -24,14 +24,14 @@ class Requester(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Whether a resource without an ACL is open to all."""
 
 
-def check_not_locked_out(requester: Requester, after: AccessState) -> None:
+def check_not_locked_out(requester: Requester, after: AccessState, *, must_be_named: bool = False) -> None:
     """Raise RefusedError(POLICY_VIOLATION) unless the requester can log in and alter the cluster in this state."""
     principal = requester.principal
     if requester.needs_password and principal.removeprefix("User:") not in after.users:
         raise _locked_out(principal, "it would have no password")
     if not requester.needs_acl:
         return
-    rules = AclRules(after.acls, allow_if_no_acl=requester.allows_everyone)
+    rules = AclRules(after.acls, allow_if_no_acl=requester.allows_everyone, must_be_named=must_be_named)
     if not rules.allows(principal, requester.host, Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME):
         raise _locked_out(principal, "the ACLs would not let it ALTER the cluster")
 

@@ -202,3 +202,39 @@ async def test_acls_take_each_operation_are_searched_and_keep_their_buttons_on_a
     await expect(listed.get_by_title(f"{long_name}217", exact=True).get_by_text("ouse-217")).to_be_in_viewport(ratio=1)
     await expect(listed.locator("small").get_by_text("ouse-217")).to_be_in_viewport(ratio=1)
     await expect(button(listed, "Remove")).to_be_in_viewport(ratio=1)
+
+
+async def test_the_login_page_adds_nothing_to_the_recent_denials(tab, node):
+    def anonymous_denials():
+        return [one for one in ask(node, "GET", "/access-control")["refusals"] if one["principal"] == "User:ANONYMOUS"]
+
+    before = anonymous_denials()
+    for page in ("overview", "topics", "access"):
+        await tab.goto(f"{address(node)}/{page}")
+        await expect(tab.get_by_text("Log in to see this page.")).to_be_visible()
+    await log_in(tab, "root")
+    await expect(tab.get_by_role("grid", name="Users")).to_contain_text("alice")
+    await button(tab, "Log out").click()
+    async with tab.expect_response(lambda response: response.status == 401):
+        await tab.evaluate("document.dispatchEvent(new Event('visibilitychange'))")
+    assert anonymous_denials() == before
+
+
+async def test_the_dialog_warns_of_an_acl_for_anonymous_clients_and_notices_one_that_exists(tab, node):
+    dialog = tab.get_by_role("dialog")
+
+    async def add():
+        await button(tab, "Add ACL").click()
+        await dialog.get_by_label("User").fill("ANONYMOUS")
+        await dialog.get_by_label("Name").first.fill("news")
+        await button(dialog, "Add").click()
+
+    await tab.goto(f"{address(node)}/access")
+    await log_in(tab, "root")
+    await add()
+    await expect(dialog).to_contain_text("That lets in clients without a login: over HTTP.")
+    await dialog.get_by_role("checkbox").last.check()
+    await button(dialog, "Add").click()
+    await expect(tab.get_by_text("Added the ACL")).to_be_visible()
+    await add()
+    await expect(tab.get_by_text("Nothing was added, because this ACL exists already")).to_be_visible()

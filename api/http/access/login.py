@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import binascii
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
@@ -22,7 +22,6 @@ from broker.access.audit import FailedLogin
 from broker.access.identity import ANONYMOUS, Identity, user_principal
 from broker.access.principal_mapping import UnmappedCertificateError
 from broker.configuration.config_values import is_loopback
-from metadata.access.access_state import AccessControl
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -52,11 +51,16 @@ class Login(Struct, frozen=True):
     ends_at_s: float | None = None
     """When the token expires, by the loop's clock."""
     uses_password: bool = False
+    must_be_named: bool = False
+    """Whether the client is anonymous although it has to log in, so that an ACL for `*` allows it nothing (S38)."""
 
     def check(self) -> None:
         """Raise 401 if the login has ended."""
-        if self.has_ended is not None and self.has_ended():
-            raise not_authenticated(f"the login of {self.identity.principal} has ended: log in again", self.challenge)
+        if self.has_ended is None or not self.has_ended():
+            return
+        if self.identity.principal == ANONYMOUS:
+            raise not_authenticated("this request needs a login now", self.challenge or BASIC)
+        raise not_authenticated(f"the login of {self.identity.principal} has ended: log in again", self.challenge)
 
 
 def challenge_of(node: Node) -> str:
@@ -94,23 +98,36 @@ async def log_in(
     )
 
 
-def check_login(login: Login, request: web.Request, node: Node, settings: HttpSettings) -> None:
-    """Raise 401 for an anonymous client that must log in, unless ACLs are enforced and decide instead.
+def check_login(login: Login, request: web.Request, node: Node, settings: HttpSettings) -> Login:
+    """Return the login with which a client continues at a node that needs logins, or raise 401.
 
-    They do not decide if resources without an ACL are open to everyone, which is meant for those who have logged in.
+    An anonymous client that has to log in continues only if ACLs may waive its login, and is then `must_be_named`.
     """
     if login.identity.principal != ANONYMOUS:
-        return
-    authorizer = node.authorizer
-    if settings.acls_may_waive_login and authorizer.control is AccessControl.ON and not authorizer.allows_everyone:
-        return
+        return login
     # Use the socket's address, because a client can put any address into a header, and so into `identity.host`.
     if not is_loopback(request.remote or ""):
-        raise not_authenticated("clients on other machines must log in", login.challenge or BASIC)
-    can_log_in = bool(login.challenge) or settings.principal_of_certificate is not None
-    if can_log_in and not settings.trusts_own_machine:
+        reason = "clients on other machines must log in"
+    elif settings.trusts_own_machine:
+        return login
+    elif is_login_possible(node, settings):
         reason = "all clients must log in, because every Kafka listener of this node needs a login (http.anonymous)"
+    else:
+        return Login(login.identity, has_ended=partial(is_login_possible, node, settings))
+    if not (settings.acls_may_waive_login and node.authorizer.may_waive_login):
         raise not_authenticated(reason, login.challenge or BASIC)
+    return waived_login(login.identity, node)
+
+
+def is_login_possible(node: Node, settings: HttpSettings) -> bool:
+    """Return whether the node accepts a password, a token or a certificate from anyone."""
+    return bool(challenge_of(node)) or settings.principal_of_certificate is not None
+
+
+def waived_login(identity: Identity, node: Node) -> Login:
+    """Return the login of an anonymous client that has to log in. It ends when the ACLs can no longer waive that."""
+    authorizer = node.authorizer
+    return Login(identity, challenge_of(node) or BASIC, lambda: not authorizer.may_waive_login, must_be_named=True)
 
 
 async def _by_password(node: Node, credentials: str, host: str) -> Login:

@@ -17,6 +17,8 @@ from itertools import count
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import quote, unquote
 
+from api.http.access.login import Login, challenge_of, waived_login
+from api.http.access.rights import client_must_be_named
 from api.http.protocol.errors import NODE_ONLY, ApiError
 from api.http.protocol.node_headers import CLIENT_HOST, FORWARDED, IDENTITY, NODE_HEADERS, SENT_MS, TOPIC_ID
 from broker.access.audit import REQUESTER
@@ -30,7 +32,9 @@ if TYPE_CHECKING:
     from broker.node import Node
     from metadata.image import Broker
 
-VERSION: Final = "1"
+PLAIN: Final = "1"
+MUST_BE_NAMED: Final = "2"
+"""The kind of claim about an anonymous client that has to log in at the sender, whatever the receiver would ask."""
 ACCESS_WAIT_S: Final = 1.0
 """How long the receiver waits for changes of users and ACLs that the sender has applied already."""
 WINDOW_SIZE: Final = 4096
@@ -66,7 +70,8 @@ class _Claim(NamedTuple):
     In the `Kraft-Identity` header, the signature follows these fields.
     """
 
-    version: str
+    kind: str
+    """`PLAIN` or `MUST_BE_NAMED`."""
     sender_id: int
     sender_epoch: int
     receiver_epoch: int
@@ -79,15 +84,15 @@ class _Claim(NamedTuple):
 
     def text(self) -> str:
         numbers = map(str, self[1:6])
-        return ",".join((self.version, *numbers, quote(self.principal, safe=""), quote(self.host, safe="")))
+        return ",".join((self.kind, *numbers, quote(self.principal, safe=""), quote(self.host, safe="")))
 
     @classmethod
     def parse(cls, text: str) -> _Claim:
         """Parse a claim that `text` has formatted. Raise ValueError if it is invalid."""
-        version, *numbers, principal, host = text.split(",")
+        kind, *numbers, principal, host = text.split(",")
         sender_id, sender_epoch, receiver_epoch, sequence, access_index = map(int, numbers)
         names = unquote(principal, errors="strict"), unquote(host, errors="strict")
-        return cls(version, sender_id, sender_epoch, receiver_epoch, sequence, access_index, *names)
+        return cls(kind, sender_id, sender_epoch, receiver_epoch, sequence, access_index, *names)
 
 
 class NodeSignature:
@@ -119,19 +124,21 @@ class NodeSignature:
             return {}
         client = REQUESTER.get() or Identity(ANONYMOUS, "")
         principal, host = ("", "") if as_node or client.is_node else (client.principal, client.host)
+        kind = MUST_BE_NAMED if principal == ANONYMOUS and client_must_be_named() else PLAIN
         claim = _Claim(
-            VERSION, node.broker_id, epoch, receiver.epoch, next(self._sequence), self._access_index, principal, host
+            kind, node.broker_id, epoch, receiver.epoch, next(self._sequence), self._access_index, principal, host
         )
         signature = _signature(
             secret, claim.text(), receiver_id=receiver.broker_id, method=method, path=path, headers=headers
         )
         return {IDENTITY: f"{claim.text()},{signature}"}
 
-    async def client_of(self, request: web.Request) -> Identity | None:
-        """Return the client for which another node has sent this request. Call it for requests with node headers.
+    async def login_of(self, request: web.Request) -> Login | None:
+        """Return the login of the client for which another node has sent this request, which has node headers.
 
         Return None if the request has no valid signature and the cluster accepts unsigned headers, as a node
         sends them before it has registered. Otherwise raise 400 for a request that no node of this cluster has signed.
+        Raise 401 if the sender relies on ACLs to waive the client's login, and they can't do that here.
         """
         headers = request.headers
         node = self._node
@@ -143,8 +150,14 @@ class NodeSignature:
         if claim.access_index > node.image.applied_index:
             await self._wait_for(claim.access_index)
         if not claim.principal:
-            return Identity(node_principal(claim.sender_id), request.remote or "", is_node=True)
-        return Identity(claim.principal, claim.host)
+            sender = Identity(node_principal(claim.sender_id), request.remote or "", is_node=True)
+            return Login(sender, challenge_of(node))
+        client = Identity(claim.principal, claim.host)
+        if claim.kind != MUST_BE_NAMED:
+            return Login(client, challenge_of(node))
+        login = waived_login(client, node)
+        login.check()
+        return login
 
     def _verified(self, request: web.Request) -> _Claim | None:
         """Return the request's claim if a node of this cluster has signed it and it is no replay, otherwise None."""

@@ -16,7 +16,7 @@ from api.http.access.needs import NOTHING, NamedIn
 from api.http.protocol.errors import NOT_AUTHORIZED, ApiError, not_authenticated
 from broker.access.identity import ANONYMOUS
 from metadata.access.access_state import AccessControl
-from metadata.access.acl_rules import ALLOWED_BY
+from metadata.access.acl_rules import ALLOWED_BY, ANY_PRINCIPAL
 from metadata.access.acls import CLUSTER_NAME, OPERATIONS, ResourceType
 from schemas.subjects import DEFAULT_CONTEXT, topic_of
 
@@ -57,6 +57,11 @@ class Rights:
         return self._login.identity
 
     @property
+    def must_be_named(self) -> bool:
+        """Whether the client is anonymous although it has to log in, so that an ACL for `*` allows it nothing."""
+        return self._login.must_be_named
+
+    @property
     def is_unlimited(self) -> bool:
         """Whether access control is off."""
         return self._authorizer.is_off
@@ -89,6 +94,11 @@ class Rights:
                 self.require(need, "")
         if self.identity.principal == ANONYMOUS and all(need.named_in is NamedIn.ANSWER for need in self._needs):
             self._check_sees_any()
+
+    def check_without_audit(self, need: Need) -> None:
+        """Refuse the request unless the client meets a need on the cluster, but leave that out of the audit log."""
+        if not self._has(need, CLUSTER_NAME, logs_refusal=False):
+            raise self._refusal(need, CLUSTER_NAME)
 
     def check(self, resource_type: ResourceType, names: Iterable[str], *, are_named: bool = True) -> None:
         """Refuse the request unless the client has the needed rights on `names`, which the body or the query gives.
@@ -127,17 +137,13 @@ class Rights:
     def may(self, operation: Operation, resource_type: ResourceType, name: str) -> bool:
         """Return whether the client may do this operation on the resource, regardless of what the route needs."""
         authorizer = self._authorizer
-        return authorizer.is_off or authorizer.may(self.identity, operation, resource_type, name, logs_refusal=False)
+        return authorizer.is_off or authorizer.may(
+            self.identity, operation, resource_type, name, logs_refusal=False, must_be_named=self._login.must_be_named
+        )
 
     def operations(self, resource_type: ResourceType, name: str) -> list[Operation]:
         """Return all operations that the client may do on this resource, whatever the route needs (KIP-430)."""
-        may = self._authorizer.may
-        identity = self.identity
-        return [
-            operation
-            for operation in OPERATIONS[resource_type]
-            if may(identity, operation, resource_type, name, logs_refusal=False)
-        ]
+        return [operation for operation in OPERATIONS[resource_type] if self.may(operation, resource_type, name)]
 
     def may_use(self, owner: str) -> bool:
         """Return whether the client may use something that the principal `owner` has created, such as an instance.
@@ -181,16 +187,22 @@ class Rights:
         authorizer = self._authorizer
         if need.or_login and identity.principal != ANONYMOUS:
             return True
-        if need.or_on_cluster is not None and authorizer.may(
-            identity, need.or_on_cluster, ResourceType.CLUSTER, logs_refusal=False
-        ):
+        if need.or_on_cluster is not None and self.may(need.or_on_cluster, ResourceType.CLUSTER, CLUSTER_NAME):
             return True
+        must_be_named = self._login.must_be_named
         if need.named_in is NamedIn.ANY:
-            return authorizer.may_on_any(identity, need.operation, need.resource_type, logs_refusal=logs_refusal)
-        return authorizer.may(identity, need.operation, need.resource_type, name, logs_refusal=logs_refusal)
+            return authorizer.may_on_any(
+                identity, need.operation, need.resource_type, logs_refusal=logs_refusal, must_be_named=must_be_named
+            )
+        return authorizer.may(
+            identity, need.operation, need.resource_type, name, logs_refusal=logs_refusal, must_be_named=must_be_named
+        )
 
     def _refusal(self, need: Need, name: str) -> ApiError:
         message = f"{self.identity.principal} needs {_needed(need.operation, need.resource_type, name)}"
+        if self._login.must_be_named:
+            missing = f"a login, or an ACL that names {ANONYMOUS}: one for {ANY_PRINCIPAL} does not waive the login"
+            return not_authenticated(f"{message}, so the request needs {missing}", self._login.challenge)
         if self.identity.principal == ANONYMOUS and self._login.challenge:
             return not_authenticated(f"{message}, so the request needs a login", self._login.challenge)
         return ApiError(403, NOT_AUTHORIZED, message + self._authorizer.refusal_note(self.identity, need.resource_type))
@@ -214,3 +226,9 @@ def begin_request(rights: Rights) -> None:
 def client_rights() -> Rights:
     """Return the rights of the client whose request the current task handles."""
     return _RIGHTS.get()
+
+
+def client_must_be_named() -> bool:
+    """Return `Rights.must_be_named` of the current task's client, or False if the task handles no HTTP request."""
+    rights = _RIGHTS.get(None)
+    return rights is not None and rights.must_be_named

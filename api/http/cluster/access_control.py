@@ -124,7 +124,7 @@ def _check_stays_in_control(context: Context) -> None:
     """Raise 409 if the ACLs would not let the client switch access control off again."""
     requester = REQUESTER.get()
     assert requester is not None, "the application sets it for each request"
-    if not context.node.authorizer.could_switch_off(requester):
+    if not context.node.authorizer.could_switch_off(requester, must_be_named=client_rights().must_be_named):
         message = (
             f"{requester.principal} could not switch access control off again, since no ACL lets it ALTER the cluster: "
             "make a user an administrator (`kraft acl grant NAME admin`), and log in as that user"

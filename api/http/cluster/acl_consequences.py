@@ -2,9 +2,13 @@
 
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterator, Sequence
+from itertools import product
 
 from api.http.access.rights import client_rights
+from api.http.access.ways_without_login import WaysWithoutLogin, ways_without_login
 from api.http.routing.consequences import Consequence, clients_stop, protection_ends
+from api.http.routing.context import Context
+from broker.access.identity import ANONYMOUS
 from broker.node import Node
 from broker.steps import Pace, sort
 from metadata.access.access_state import AccessControl
@@ -13,6 +17,7 @@ from metadata.access.acls import (
     ANY_NAME,
     CLUSTER_NAME,
     Acl,
+    AclEntry,
     Operation,
     PatternType,
     Permission,
@@ -21,13 +26,19 @@ from metadata.access.acls import (
 )
 
 
-async def of_added_acls(node: Node, acls: Sequence[Acl]) -> AsyncIterator[Consequence]:
-    """Yield what the new ACLs allow to everyone, each resource that they close, and each allow that they restrict."""
+async def of_added_acls(context: Context, acls: Sequence[Acl]) -> AsyncIterator[Consequence]:
+    """Yield what new ACLs allow to everyone or without a login, what they close, and each allow that they restrict."""
+    node = context.node
     present = node.image.access.acls
+    ways = ways_without_login(context)
+    new = set(acls)
     pace = Pace()
     for acl in acls:
-        if acl.entry.principal == ANY_PRINCIPAL and acl.entry.permission is Permission.ALLOW and acl not in present:
-            yield protection_ends(f"With the new ACL, {_allow_text(acl)}.", is_destructive=False)
+        is_public = acl.entry.principal in (ANY_PRINCIPAL, ANONYMOUS) and acl.entry.permission is Permission.ALLOW
+        if is_public and acl not in present:
+            is_denied = any(deny in present or deny in new for deny in _denies_of_anonymous(acl))
+            sentence = f"With the new ACL, {_allow_text(acl)}. {_login_text(acl, ways, is_denied=is_denied)}"
+            yield protection_ends(sentence, is_destructive=False)
         await pace.pause_if_due()
     if node.authorizer.control is not AccessControl.ON:
         return
@@ -47,7 +58,7 @@ async def of_added_acls(node: Node, acls: Sequence[Acl]) -> AsyncIterator[Conseq
             principals = list(allows) if acl.entry.principal == ANY_PRINCIPAL else (acl.entry.principal, ANY_PRINCIPAL)
             for allow in (allow for principal in principals for allow in allows.get(principal, ())):
                 if _restricts(acl, allow):
-                    yield clients_stop(f"A new deny restricts `{_allow_text(allow)}`.")
+                    yield clients_stop(f"A new deny restricts the ACL by which {_allow_text(allow)}.")
                 await pace.pause_if_due()
         await pace.pause_if_due()
     for consequence in _hidden_acls(node, added=added):
@@ -73,13 +84,33 @@ def _hidden_acls(node: Node, *, added: Sequence[Acl] = (), removed: Sequence[Acl
     if not is_about_cluster or authorizer.control is not AccessControl.ON or authorizer.is_super_user(identity):
         return
     after = node.image.access.acls.changed(added=added, removed=removed)
-    rules = AclRules(after, allow_if_no_acl=authorizer.allows_everyone)
+    rules = AclRules(after, allow_if_no_acl=authorizer.allows_everyone, must_be_named=client_rights().must_be_named)
     right = Operation.DESCRIBE, ResourceType.CLUSTER, CLUSTER_NAME
     if client_rights().may(*right) and not rules.allows(identity.principal, identity.host, *right):
         yield clients_stop(
             f"You, {_who(identity.principal)}, may then no longer describe the cluster. So you can't list the ACLs, "
             "not even to undo this."
         )
+
+
+def _denies_of_anonymous(allow: Acl) -> Iterator[Acl]:
+    """Yield the ACLs of which each would deny to anonymous clients all that `allow` names."""
+    entry = allow.entry
+    for pattern, host, operation in product(
+        covering_patterns(allow.pattern), {entry.host, ANY_NAME}, {entry.operation, Operation.ALL}
+    ):
+        yield Acl(pattern, AclEntry(ANONYMOUS, host, operation, Permission.DENY))
+
+
+def _login_text(allow: Acl, ways: WaysWithoutLogin, *, is_denied: bool) -> str:
+    """Return a sentence that says whether and where an ACL for `*` or `ANONYMOUS` lets in clients without a login."""
+    if is_denied:
+        return "A deny keeps that from clients without a login."
+    host = allow.entry.host
+    places = ways.of_anonymous(host) if allow.entry.principal == ANONYMOUS else ways.of_every_user(host)
+    if not places:
+        return "With the nodes' present settings, that lets in no client without a login."
+    return f"That lets in clients without a login: {', and '.join(places)}."
 
 
 def _restricts(deny: Acl, allow: Acl) -> bool:

@@ -15,6 +15,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from api.http.access.rights import client_rights
+from api.http.access.ways_without_login import ways_without_login
 from api.http.cluster.acl_consequences import of_added_acls, of_removed_acls
 from api.http.protocol.answers import Answer, Listing
 from api.http.protocol.errors import bad_request, lockout_as_conflict
@@ -30,8 +31,8 @@ from api.http.routing.declared_input import query_of
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
-from broker.access.acl_changes import add_acls, remove_acls, select_acls
-from broker.access.identity import Identity
+from broker.access.acl_changes import add_acls, check_stays_named, remove_acls, select_acls
+from broker.access.identity import ANONYMOUS, Identity
 from broker.access.rule_checks import RuleChecks
 from broker.steps import collect
 from metadata.access.access_state import AccessControl
@@ -169,7 +170,7 @@ async def list_acls(request: web.Request, context: Context, query: AclQuery) -> 
 
 
 async def _consequences_of_one(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
-    async for consequence in of_added_acls(proposed.node, [_acl(await proposed.body(NewAcl))]):
+    async for consequence in of_added_acls(proposed.context, [_acl(await proposed.body(NewAcl))]):
         yield consequence
 
 
@@ -196,7 +197,7 @@ async def post_acl(request: web.Request, context: Context, body: NewAcl, query: 
 
 async def _consequences_of_many(proposed: ProposedRequest) -> AsyncIterator[Consequence]:
     acls = await collect(map(_acl, (await proposed.body(NewAcls)).data))
-    async for consequence in of_added_acls(proposed.node, acls):
+    async for consequence in of_added_acls(proposed.context, acls):
         yield consequence
 
 
@@ -262,6 +263,8 @@ async def delete_acls(request: web.Request, context: Context) -> ListReply[AclDa
     query = query_of(request, AclDeletionQuery)
     requester = client_rights().requester(force=query.force)
     with lockout_as_conflict():
+        if requester is not UNSET and client_rights().must_be_named:
+            await check_stays_named(requester, context.node.image.access, _filter(query))
         (removed,) = await remove_acls(context.admin, lambda: context.node.image.access, [_filter(query)], requester)
     links = Links(request)
     checks = _checks(context, is_literal=True)
@@ -284,7 +287,8 @@ async def check_right(request: web.Request, context: Context, query: AclCheckQue
         raise bad_request("the query must have principal, such as User:alice, operation and resource_name")
     authorizer = context.node.authorizer
     identity = Identity(query.principal, query.host or ANY_NAME)
-    decision = authorizer.decide(identity, operation, resource_type, name, any_way=True)
+    must_be_named = identity.principal == ANONYMOUS and not ways_without_login(context).of_every_user(identity.host)
+    decision = authorizer.decide(identity, operation, resource_type, name, any_way=True, must_be_named=must_be_named)
     links = Links(request)
     return AclDecision(
         is_allowed=decision.is_allowed or authorizer.control is not AccessControl.ON,

@@ -129,6 +129,7 @@ async def list_transactions(request: web.Request, context: Context, query: Trans
     links = Links(request)
     selection = Selection(
         client=client_rights().identity,
+        must_be_named=client_rights().must_be_named,
         states=_STATES[query.state],
         contains=query.contains or "",
         after=query.after or "",

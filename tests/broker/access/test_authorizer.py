@@ -31,7 +31,7 @@ class Cluster:
         self.state: AccessState = structs.replace(NO_ACCESS_STATE, control=state, acls=AclSet(acls))
         self.audit = Audit(now_s=lambda: 0.0, set_timer=lambda *_: None)
         self.logged = []
-        self.audit.refused = lambda *refusal, control: self.logged.append((*refusal, control))
+        self.audit.refused = lambda *refusal, control, **_: self.logged.append((*refusal, control))
         self.authorizer = Authorizer(lambda: self.state, audit=self.audit, **options)
 
     def may(self, identity, operation=Operation.WRITE, name="orders", **options):

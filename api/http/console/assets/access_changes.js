@@ -14,7 +14,7 @@ import {
   textInput,
 } from "./form.js";
 import { ACL_OPERATIONS } from "../operations.js"; // made by the node
-import { call, login, logIn } from "./request.js";
+import { call, ifDenied, login, logIn } from "./request.js";
 import { aclText, limitsText, limitText, quotaOwner, userText, words } from "./rule_texts.js";
 
 const CLUSTER_NAME = "kafka-cluster";
@@ -170,6 +170,8 @@ export function addAcl() {
 
   async function submit(_plan, { isAccepted }) {
     const body = typedAcl();
+    const { data: same } = await call("getKafkaAcls", body).catch(ifDenied({ data: [] }));
+    if (same.length > 0) return `Nothing was added, because this ACL exists already: ${aclText(body)}.`;
     await callUnlessLockedOut("createKafkaAcls", { literal: literal.checked || null }, { body, isAccepted });
     return `Added the ACL: ${aclText(body)}.`;
   }

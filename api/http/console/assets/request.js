@@ -8,6 +8,7 @@ import { createStore } from "./store.js";
 
 const LOGIN = `kraft.login ${HOME}`; // a proxy may have other clusters below other paths
 const OUTDATED_PASSWORD = "Your login is no longer accepted. Its password may have been changed, or its user deleted.";
+const LOGIN_PROBE = "getKafkaCluster"; // every user may ask it
 const ANSWER_MS = 60_000;
 const ELECTION_MS = 10_000; // a read waits so long for a new leader, or for a proxy to choose another node
 const PAUSE_MS = 500;
@@ -125,7 +126,20 @@ export function addressOf(operation, parameters = {}) {
   return query.size ? `${path}?${query}` : path;
 }
 
+let firstContact = null;
+
+/**
+ * Throws if the page needs a login. Nodes list each denied request under "Recently denied", except for `LOGIN_PROBE`.
+ * So a page without a login sends that one first, and nothing else while it shows the login form.
+ */
+async function checkNeedsNoLogin() {
+  await (firstContact ??= call(LOGIN_PROBE).catch(() => null));
+  const { refusal } = login.get();
+  if (refusal) throw new DOMException(refusal, "AbortError");
+}
+
 async function send(operation, parameters, { body, signal, mayRepeat, accept = "application/json" }) {
+  if (!login.get().authorization && operation !== LOGIN_PROBE) await checkNeedsNoLogin();
   const method = methodOf(operation);
   const address = addressOf(operation, parameters);
   const { authorization } = login.get();
@@ -226,7 +240,7 @@ export async function logIn({ user, password, token }) {
   const authorization = token ? `Bearer ${token}` : `Basic ${btoa(String.fromCharCode(...octets))}`;
   const node = connection.get().node ?? (await findNode());
   if (node === null) throw new RequestError(0, { message: "No node of the cluster responds." });
-  await fetchPatiently(node + addressOf("getKafkaCluster"), { headers: loginHeaders(authorization) })
+  await fetchPatiently(node + addressOf(LOGIN_PROBE), { headers: loginHeaders(authorization) })
     .then(checked)
     .catch(failRead);
   keepLogin({ user: token ? "token" : user, refusal: null, authorization, takesTokens: login.get().takesTokens });
@@ -236,7 +250,7 @@ export async function logIn({ user, password, token }) {
 export async function logOut() {
   const loggedOut = { user: null, refusal: "You are logged out.", takesTokens: login.get().takesTokens };
   keepLogin(loggedOut);
-  const response = await fetchAsUser(addressOf("getKafkaCluster")).catch(() => null);
+  const response = await fetchAsUser(addressOf(LOGIN_PROBE)).catch(() => null);
   if (response?.ok && login.get() === loggedOut) keepLogin({ ...loggedOut, refusal: null });
 }
 

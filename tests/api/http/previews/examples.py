@@ -238,7 +238,7 @@ REQUESTS = {name: Request(*row) for name, row in {
     ),
     "updateKraftAccessControl": ("PUT /access-control", {"control": "off"}, "may do everything", "acl enforce off"),
     "createKafkaAcls": (
-        "POST /acls", acl("alice", "READ", "DENY"), "restricts `alice may read topic jobs`",
+        "POST /acls", acl("alice", "READ", "DENY"), "restricts the ACL by which alice may read topic jobs.",
         "acl grant alice read jobs --deny",
     ),
     "batchCreateKafkaAcls": ("POST /acls:batch", {"data": [acl("*", "ALL", "DENY")]}, "A new deny restricts"),
