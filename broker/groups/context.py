@@ -66,4 +66,5 @@ class GroupContext:
         self.journal.write((), undo)
         if former is not None:
             group.offsets = former.offsets
+            group.is_reported = former.is_reported
             self.journal.when_appended(lambda refusal: None if refusal else former.retire())

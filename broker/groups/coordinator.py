@@ -152,7 +152,16 @@ class GroupCoordinator:
         self.offsets.log_losses.restarts[group_id] += 1
         self.offsets.move_to_losses(self.groups[group_id], losses)
 
-    # ---- services that are gone
+    # ---- groups that notices name, and services that are gone
+
+    def set_reported(self, group_id: str, now: Now, *, is_reported: bool) -> None:
+        """Keep a group while a notice names it. One that has expired, or was never stored, is added in memory only."""
+        group = self.groups.get(group_id)
+        if group is None and is_reported:
+            group = self._new(group_id, now)
+        if group is not None:
+            group.is_reported = is_reported
+            self.offsets.remove_if_unused(group)
 
     def store_gone_service(self, group_id: str, value: GoneServiceValue | None) -> None:
         """Write the record of a service that is gone, or with None delete it."""

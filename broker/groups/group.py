@@ -130,6 +130,8 @@ class Group(ABC):
         self.offsets = GroupOffsets()
         self.stored_count = 0
         """A counter that rises when the group writes its members. 0 means that the log has at most its offsets."""
+        self.is_reported = False
+        """Whether a notice of `LagWatch` names the group. Such a group stays, so that users can see and delete it."""
 
     def active_times_ms(self) -> Iterator[int]:
         """Yield the wall times of the last member's leave and of the commits, for a group without members."""
@@ -147,7 +149,8 @@ class Group(ABC):
     @property
     def can_be_removed(self) -> bool:
         """Whether the coordinator may forget the group, because it has no members, no offsets and no stored records."""
-        return self.state is GroupState.EMPTY and not self.stored_count and not self.offsets
+        is_unused = self.state is GroupState.EMPTY and not self.stored_count and not self.offsets
+        return is_unused and not self.is_reported
 
     def memory_bytes(self) -> int:
         """Estimate the group's memory from running counts, in constant time. Each kind adds what only it has."""

@@ -33,6 +33,14 @@ class UncommittedGroups:
             del self._cases[self._ranked()[-1]]
         self._cases[group_id] = _Case(is_repeated, now_ms)
 
+    def forget(self, group_id: str) -> None:
+        self._cases.pop(group_id, None)
+
+    @property
+    def named_ids(self) -> list[str]:
+        """The groups that the notice names."""
+        return self._ranked()[:NAMED_MAX]
+
     def findings(self, now_ms: float) -> list[Finding]:
         """Forget the cases that are a day old, and return the notice about the others."""
         self._cases = {name: case for name, case in self._cases.items() if now_ms - case.ended_ms < NOTICE_MS}

@@ -26,7 +26,7 @@ class GroupTimes(NamedTuple):
     stuck_count: int | None = None
     unattended_count: int = 0
     is_lower_bound: bool = False
-    """Whether more records may wait than the group's lag says."""
+    """Whether the group's lag and both times are only minimums."""
 
 
 class GroupLag(NamedTuple):
@@ -83,6 +83,8 @@ class GroupLags:
         now_s = time.monotonic()
         known = self._summaries[name]
         self._asked_s[name] = now_s
+        if found.get("is_lower_bound", False) != self._times[name].is_lower_bound:
+            known.clear()  # the step between a minimum and an exact lag is no growth
         self._times[name] = GroupTimes(
             found.get("oldest_age_ms"),
             found.get("stalled_ms"),

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from cli.diagnosis.verdict import OFFLINE, VERDICT_COLORS, size_text, verdict_of
 from cli.terminal.invocation import wants_colour
 from cli.terminal.plain_text import fit, printable, styled, width_of
-from cli.terminal.rendering import age, count, size
+from cli.terminal.rendering import age, at_least, count, size
 from kraft_log.api_types import QueueCounts
 
 Row = Mapping[str, Any]
@@ -62,6 +62,10 @@ def _of_queue(
     return lambda row: text(pick(row["queue"]))
 
 
+def _of_lag(name: str, text: Callable[[int | None], str]) -> Callable[[Row], str]:
+    return lambda row: at_least(text(row[name]), is_lower_bound=row["is_lower_bound"])
+
+
 def _size(name: str) -> Callable[[Row], str]:
     return lambda row: "-" if row[name] is None else size(row[name])
 
@@ -109,10 +113,10 @@ NODES: Final = (
 GROUPS: Final = (
     _Column("GROUP", _group_name, to_right=False),
     _Column("MEMBERS", _number("members_count")),
-    _Column("LAG", lambda row: ">=" * bool(row["lag"] and row["is_lower_bound"]) + _number_text(row["lag"])),
+    _Column("LAG", _of_lag("lag", _number_text)),
     _Column("CHANGE", _growth),
-    _Column("OLDEST", lambda row: age(row["oldest_age_ms"])),
-    _Column("STALLED", lambda row: age(row["stalled_ms"])),
+    _Column("OLDEST", _of_lag("oldest_age_ms", age)),
+    _Column("STALLED", _of_lag("stalled_ms", age)),
     _Column("MAX LAG IN", _behind_most, to_right=False),
     _Column("TYPE", lambda row: row["type"].lower(), to_right=False),
 )
@@ -179,6 +183,9 @@ def _summary(report: Row, columns: int, *, reasons_max: int) -> list[str]:
         f"{_number('records_in_per_s')(report)} records/s, {_size('bytes_in_per_s')(report)}/s in,"
         f" {_size('bytes_out_per_s')(report)}/s out, {_number('requests_per_s')(report)} requests/s"
     )
+    lacks_node = any(row["state"] == "no answer" for row in report["nodes"])
+    if lacks_node and report["records_in_per_s"] is not None:
+        traffic = f"at least {traffic}"
     notice = _wrapped(printable(report["notice"]), columns) if report.get("notice") else []
     return [first, *reasons, *notice, traffic]
 

@@ -192,6 +192,11 @@ def age(milliseconds: int | None) -> str:
     return f"{milliseconds // length_ms} {unit}"
 
 
+def at_least(figure: str, *, is_lower_bound: bool) -> str:
+    """Put `>=` before a figure that is only a minimum. The `-` of an unknown figure stays as it is."""
+    return f">={figure}" if is_lower_bound and figure != "-" else figure
+
+
 def size(number_bytes: float) -> str:
     """Format a number of bytes with a decimal unit, such as `812 B` or `1.2 MB`."""
     for unit in ("B", "kB", "MB", "GB"):

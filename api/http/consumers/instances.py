@@ -20,7 +20,6 @@ from aiohttp import web
 from api.http.access.rights import client_rights
 from api.http.protocol.errors import THROTTLED, ApiError
 from api.http.protocol.group_errors import INSTANCE_EXISTS, instance_not_found
-from broker.health.uncommitted_groups import UncommittedGroups
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -49,7 +48,6 @@ class Instances:
         self._in_use: dict[ConsumerInstance, int] = {}
         """For each instance that is in use, the number of requests that use it."""
         self._sweeping: asyncio.Task[None] | None = None
-        self._uncommitted: UncommittedGroups | None = None
 
     def _assigned_by_hand(self) -> dict[str, Readers]:
         """Return the partitions that instances have assigned to themselves, which their groups do not know."""
@@ -123,11 +121,7 @@ class Instances:
         """Tell health if the instance's client seems to have relied on automatic commits that it did not get."""
         if not ending.settings.may_expect_auto_commit or not ending.has_delivered or ending.has_client_committed:
             return
-        node = self._context.node
-        if self._uncommitted is None:  # most nodes never get here, so their heartbeats need not ask
-            groups = self._uncommitted = UncommittedGroups()
-            node.reporter.add_source(lambda: groups.findings(node.clock.monotonic_ms()))
-        self._uncommitted.add(ending.group_id, node.clock.monotonic_ms())
+        self._context.node.coordinators.lag_watch.note_missing_commit(ending.group_id)
 
     async def close(self) -> None:
         """End all instances without a commit. Those that can be resumed stay members of their groups."""

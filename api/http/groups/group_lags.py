@@ -66,7 +66,11 @@ class ConsumerLagData(Resource, tag="KafkaConsumerLag"):
     commit, it counts from an HTTP consumer's start, or else from the assignment of the partition.
     """
     is_lower_bound: bool
-    """Whether more records may wait than `lag` says, because nothing is committed and the start is unknown."""
+    """Whether `lag`, `oldest_age_ms` and `stalled_ms` are only minimums.
+
+    That is so if nothing is committed, and the consumer's start is unknown. Earlier records may then wait too, and the
+    consumer may hang before `stuck_offset`.
+    """
     oldest_age_ms: int | None
     """The age of the first unread record, by its timestamp. 0 if no record waits, and null if the age is unknown.
 
@@ -101,7 +105,7 @@ class ConsumerGroupLagSummaryData(Resource, tag="KafkaConsumerGroupLagSummary"):
     total_lag: int | None
     """The sum of the partitions' lags. Null unless `unanswered` is empty, and null instead of a 0 that may be false."""
     is_lower_bound: bool
-    """Whether more records may wait than `total_lag` says."""
+    """Whether `total_lag`, `max_lag`, `oldest_age_ms` and `stalled_ms` are only minimums."""
     oldest_age_ms: int | None
     """The greatest `oldest_age_ms` of the partitions. Null if it is unknown for one in which records may wait."""
     stalled_ms: int | None

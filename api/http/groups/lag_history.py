@@ -36,7 +36,7 @@ PERIOD_MS: Final = 30_000
 SERIES_MAX: Final = 2_000
 UNKNOWN: Final = -1
 """Stands for an unknown value in a series, because an array of numbers can't hold None."""
-SAMPLE_LENGTH: Final = 4
+SAMPLE_LENGTH: Final = 5
 
 
 class GroupTopic(NamedTuple):
@@ -70,20 +70,23 @@ class LagHistory:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._series: dict[GroupTopic, array[float]] = {}
-        """The samples of each group and topic, the oldest first, as a flat array of time, lag and the two rates."""
+        """The samples of each group and topic, the oldest first, as a flat array.
+
+        A sample is the time, the lag, whether the lag is only a minimum, and the two rates.
+        """
         context.tasks.start(self._sample_regularly(), "lag history")
 
-    def samples(self, key: GroupTopic, *, since_ms: int) -> list[tuple[int, int | None, JobRates | None]]:
+    def samples(self, key: GroupTopic, *, since_ms: int) -> list[tuple[int, OffsetLag | None, JobRates | None]]:
         """Return the samples (time, lag, rates) of a group and topic after `since_ms`, the oldest first."""
         series = self._series.get(key, ())
         rows = zip(*(series[start::SAMPLE_LENGTH] for start in range(SAMPLE_LENGTH)), strict=True)
         return [
             (
                 int(at_ms),
-                None if lag == UNKNOWN else int(lag),
+                None if lag == UNKNOWN else OffsetLag(int(lag), bool(is_lower_bound)),
                 None if failed == UNKNOWN else JobRates(finished, failed),
             )
-            for at_ms, lag, finished, failed in rows
+            for at_ms, lag, is_lower_bound, finished, failed in rows
             if at_ms > since_ms
         ]
 
@@ -93,17 +96,17 @@ class LagHistory:
         progress = await progress_of(self._context, groups, lambda _: True)
         watch = self._context.node.coordinators.lag_watch
         pace = Pace()
-        lags = dict[GroupTopic, int | None]()
+        lags = dict[GroupTopic, OffsetLag]()
         for key, made in progress.items():
-            found = made.lag(watch.standstills_of(key.group_id))
-            lags[key] = None if found is None else found.lag
+            lags[key] = made.lag(watch.standstills_of(key.group_id)) or OffsetLag(is_lower_bound=True)
             await pace.pause_if_due()
-        largest = await sort(lags, key=lambda key: (-(lags[key] or 0), key not in self._series))
+        largest = await sort(lags, key=lambda key: (-lags[key].known_count, key not in self._series))
         kept = {}
         for key in largest[:SERIES_MAX]:
             series = kept[key] = self._series.get(key) or array("d")
-            lag = lags[key]
-            series.extend((at_ms, UNKNOWN if lag is None else lag, *(progress[key].queue_rates or (UNKNOWN, UNKNOWN))))
+            found = lags[key]
+            rates = progress[key].queue_rates or (UNKNOWN, UNKNOWN)
+            series.extend((at_ms, UNKNOWN if found.lag is None else found.lag, found.is_lower_bound, *rates))
             while series[0] <= at_ms - HOUR_MS:
                 del series[:SAMPLE_LENGTH]
             await pace.pause_if_due()

@@ -81,13 +81,19 @@ class TopicLag(Answer):
     group that has been idle for seven days.
     """
     samples: list[LagSample]
-    """The earlier lags, the oldest first, one for each 30 s. They go back at most to the last change of coordinator."""
+    """The earlier lags, the oldest first, one for each 30 s. They go back at most to the last change of coordinator.
+
+    A lag that was only a minimum is null unless `is_lower_bound` is set, so that it never passes for an exact one.
+    """
     oldest_age_ms: int | UnsetType = UNSET
     """The age of a consumer group's oldest unread record in the topic, as of some seconds ago. Absent if unknown."""
     stalled_ms: int | UnsetType = UNSET
     """The longest time for which one of its commits has stood still while records waited. Absent if unknown."""
     is_lower_bound: bool | UnsetType = UNSET
-    """True if more records may wait than `lag` says. This and the next fields are absent instead of false."""
+    """True if `lag`, the lags of `samples`, `oldest_age_ms` and `stalled_ms` are only minimums.
+
+    This and the next fields are absent instead of false.
+    """
     is_stuck: bool | UnsetType = UNSET
     """True if one of the partitions is stuck (`consumer.stuck.timeout.ms`)."""
     is_unattended: bool | UnsetType = UNSET
@@ -258,9 +264,14 @@ def _topic_lag(
     key: GroupTopic,
     progress: GroupProgress,
     figures: _Figures,
-    samples: list[tuple[int, int | None, JobRates | None]],
+    samples: list[tuple[int, OffsetLag | None, JobRates | None]],
 ) -> TopicLag:
     records, times, is_stuck, is_unattended = figures
+    is_lower_bound = records is not None and records.is_lower_bound
+
+    def shown(then: OffsetLag | None) -> int | None:
+        return None if then is None or (then.is_lower_bound and not is_lower_bound) else then.lag
+
     return TopicLag(
         consumer_group_id=key.group_id,
         topic_name=key.topic,
@@ -270,9 +281,10 @@ def _topic_lag(
         oldest_age_ms=UNSET if times.oldest_age_ms is None else times.oldest_age_ms,
         stalled_ms=UNSET if times.stalled_ms is None else times.stalled_ms,
         samples=[
-            LagSample(timestamp=at_ms, lag=then, **(rates._asdict() if rates else {})) for at_ms, then, rates in samples
+            LagSample(timestamp=at_ms, lag=shown(then), **(rates._asdict() if rates else {}))
+            for at_ms, then, rates in samples
         ],
-        is_lower_bound=(records is not None and records.is_lower_bound) or UNSET,
+        is_lower_bound=is_lower_bound or UNSET,
         is_stuck=is_stuck or UNSET,
         is_unattended=is_unattended or UNSET,
     )

@@ -21,8 +21,8 @@ from broker.groups.offsets import OffsetLag
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from broker.groups.lag.notices import Overdue
     from broker.groups.lag.standstill import Standstill
-    from broker.groups.lag.watch import Overdue
     from broker.node import Node
     from broker.steps import Pace
 
@@ -81,7 +81,7 @@ async def _lags(node: Node, omitted: Family, pace: Pace) -> list[Family]:
 
 
 async def _overdue(family: Family, groups: Iterable[Overdue], pace: Pace) -> Family:
-    for group_id, _, partitions in groups:
+    for group_id, _, partitions, _ in groups:
         for topic, count in Counter(await pace.collect(partition.topic for partition, _ in partitions)).items():
             family.add(count, labels_of(consumergroup=group_id, topic=topic))
     return family

@@ -1,6 +1,8 @@
 """The notices about groups that are stuck or gone. Pure."""
 
 import shlex
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
 
 from broker.groups.lag.standstill import Standstill
 from broker.groups.log_loss_watch import GROUP_ID_SHOWN_MAX
@@ -8,35 +10,67 @@ from broker.groups.offsets import TopicPartition
 from metadata.group_configs import CONSUMER_STUCK_TIMEOUT
 from metadata.retention_changes import counted
 
+UNCOMMITTED_NAMED_MAX: Final = 3
 
-def stuck_text(group_id: str, partition: TopicPartition, standstill: Standstill, count: int, now_ms: float) -> str:
-    """`count` is the number of the group's stuck partitions, of which `partition` is the first."""
+
+class Overdue(NamedTuple):
+    """The partitions in which records have waited too long for one group."""
+
+    group_id: str
+    partitions_count: int
+    """How many the last round has found."""
+    partitions: Iterator[tuple[TopicPartition, Standstill]]
+    """Those in which the records still wait, the longest first."""
+    uncommitted: Sequence[TopicPartition] = ()
+    """For a stuck group: the partitions in which the last round has found no commit, although records may wait."""
+
+
+def stuck_text(overdue: Overdue, partition: TopicPartition, standstill: Standstill, now_ms: float) -> str:
+    """`partition` is the first of the group's stuck partitions."""
     topic, index = partition
     offset = standstill.unread_offset
     commit = "its first commit" if standstill.committed is None else "its commit to move"
     place = f"at or before offset {offset}"
+    waited = f"at least {_duration(standstill.attended_ms(now_ms))}"
     advice = "read the consumer's log"
     if standstill.start_offset is not None:
         place = f"at offset {offset}"
+        waited = _duration(standstill.attended_ms(now_ms))
         advice += f", and look at the record with `kraft consume {topic} -p {index} -o {offset} -n 1`"
     return (
-        f"group {group_id[:GROUP_ID_SHOWN_MAX]!r} is stuck in {topic}-{index} {place}{_others(count)}: "
-        f"records have waited {_duration(standstill.attended_ms(now_ms))} for {commit}; {advice}"
+        f"group {overdue.group_id[:GROUP_ID_SHOWN_MAX]!r} is stuck in {topic}-{index} {place}{_others(overdue)}: "
+        f"records have waited {waited} for {commit}; {_other_causes(overdue.uncommitted, partition)}{advice}"
     )
 
 
-def gone_text(group_id: str, partition: TopicPartition, standstill: Standstill, count: int) -> str:
-    """`count` is the number of the partitions in which records have waited too long, as they have in `partition`."""
-    shown = group_id[:GROUP_ID_SHOWN_MAX]
-    name = shlex.quote(shown) if shown == group_id and shown.isprintable() else "GROUP"
+def _other_causes(uncommitted: Sequence[TopicPartition], stuck: TopicPartition) -> str:
+    """Name the other partitions without a commit. A consumer that hangs in one of them stops all its partitions."""
+    count = len(uncommitted) - (stuck in uncommitted)
+    if not count:
+        return ""
+    first = [partition for partition in uncommitted[: UNCOMMITTED_NAMED_MAX + 1] if partition != stuck]
+    names = ", ".join(f"{topic}-{index}" for topic, index in first[:UNCOMMITTED_NAMED_MAX])
+    if count > UNCOMMITTED_NAMED_MAX:
+        names += f" and {counted(count - UNCOMMITTED_NAMED_MAX, 'more partition')}"
+    return f"the group has no commit in {names}, so the consumer may hang there instead; "
+
+
+def gone_text(overdue: Overdue, partition: TopicPartition, standstill: Standstill) -> str:
+    """`partition` is the first of those in which records have waited too long."""
+    shown = overdue.group_id[:GROUP_ID_SHOWN_MAX]
+    name = shlex.quote(shown) if shown == overdue.group_id and shown.isprintable() else "GROUP"
+    waited = _duration(standstill.stalled_ms)
+    if standstill.start_offset is None:
+        waited = f"at least {waited}"
     return (
-        f"group {shown!r} has no consumers any more, and records have waited {_duration(standstill.stalled_ms)} in "
-        f"{partition.topic}-{partition.partition}{_others(count)}: start its consumers; if you have stopped them on "
+        f"group {shown!r} has no consumers any more, and records have waited {waited} in "
+        f"{partition.topic}-{partition.partition}{_others(overdue)}: start its consumers; if you have stopped them on "
         f"purpose, delete the group, or run `kraft group config {name} -c {CONSUMER_STUCK_TIMEOUT}=-1`"
     )
 
 
-def _others(count: int) -> str:
+def _others(overdue: Overdue) -> str:
+    count = overdue.partitions_count
     return f", and in {counted(count - 1, 'more partition')}" if count > 1 else ""
 
 

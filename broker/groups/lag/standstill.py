@@ -70,7 +70,10 @@ def total_lag(lags: Iterable[OffsetLag | None]) -> OffsetLag | None:
 
 
 class TimeLag(NamedTuple):
-    """A group's lag in time. A figure is 0 if no record waits, and None if it is unknown."""
+    """A group's lag in time. A figure is 0 if no record waits, and None if it is unknown.
+
+    Both figures are only minimums wherever the lag in records is one.
+    """
 
     oldest_age_ms: int | None = None
     stalled_ms: int | None = None
@@ -162,6 +165,11 @@ class Standstill:
     def may_wait(self) -> bool:
         """Whether records wait, or the leader has not said so."""
         return not self.is_known or self.waiting_since_ms is not None
+
+    @property
+    def may_wait_uncommitted(self) -> bool:
+        """Whether the group has no commit here, and records wait or may have waited before the consumer came."""
+        return self.committed is None and (self.may_wait or self.start_offset is None)
 
     @property
     def may_lack_offset(self) -> bool:

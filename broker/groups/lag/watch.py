@@ -4,6 +4,8 @@ A round asks each leader once for every 500 partitions. Health, the metrics and 
 The lag routes ask again for their groups.
 
 Long-idle groups are left out, and so are the groups beyond `PARTITIONS_MAX`, those without members first.
+
+A group that a notice names does not expire, so that users can look at it and delete it.
 """
 
 from __future__ import annotations
@@ -12,19 +14,20 @@ import asyncio
 from contextlib import suppress
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from msgspec import msgpack
 
 from broker.groups.group import GroupType
 from broker.groups.lag.copies import ShardCopy, StandstillCopies
-from broker.groups.lag.notices import gone_text, stuck_text
+from broker.groups.lag.notices import Overdue, gone_text, stuck_text
 from broker.groups.lag.presence import Presence
 from broker.groups.lag.standstill import TimeLag
 from broker.groups.lag.unread_records import UnreadRecords
 from broker.groups.lag.watched_group import ServiceCopy, WatchedGroup, readers_of, stuck_timeout_ms
 from broker.groups.records import GoneServiceValue
 from broker.health.conditions import Condition, Finding
+from broker.health.uncommitted_groups import UncommittedGroups
 from broker.steps import Pace, sort
 from metadata import features
 from runtime.background.backoff import wait_for_event
@@ -59,16 +62,6 @@ COPIED_MAX: Final = 10_000
 NOTICES_MAX: Final = 4
 
 
-class Overdue(NamedTuple):
-    """The partitions in which records have waited too long for one group."""
-
-    group_id: str
-    partitions_count: int
-    """How many the last round has found."""
-    partitions: Iterator[tuple[TopicPartition, Standstill]]
-    """Those in which the records still wait, the longest first."""
-
-
 class LagWatch:
     """Samples the lags of the consumer groups that this broker coordinates, and drives their `WatchedGroup`s."""
 
@@ -82,6 +75,7 @@ class LagWatch:
         self._copied_partitions: set[int] = set()
         """The partitions of the offsets topic whose copies may have standstills, which the next round must replace."""
         self._overdue: list[tuple[GroupShard, str, WatchedGroup]] = []
+        self._uncommitted = UncommittedGroups()
         self.unread_records = UnreadRecords(node, calls)
         self.assigned_by_hand: Callable[[], Mapping[str, Readers]] = dict
         """Returns the partitions of the HTTP consumers that are no members, by group id."""
@@ -124,6 +118,10 @@ class LagWatch:
         observed: list[tuple[GroupShard, str, WatchedGroup]] = []
         by_hand = self.assigned_by_hand()
         omitted_count = 0
+        named_ids = self._uncommitted.named_ids
+        for group_id in named_ids:
+            with suppress(RefusedError):
+                _set_reported(self._groups.shard(group_id), group_id, is_reported=True)
         for shard, group_id in await self._candidates(pace):
             image = self._node.image
             timeout_ms = stuck_timeout_ms(group_id, image)
@@ -143,6 +141,8 @@ class LagWatch:
                 observed.append((shard, group_id, watched))
             elif group is None:
                 self._shards[shard].pop(group_id, None)
+            else:
+                _set_reported(shard, group_id, is_reported=group_id in named_ids)
             await pace.pause_if_due()
         self.omitted_count = omitted_count
         await self.unread_records.find(questions)
@@ -150,14 +150,13 @@ class LagWatch:
         for shard, group_id, watched in observed:
             timeout_ms = stuck_timeout_ms(group_id, self._node.image)
             watched.judge(shard.groups.get(group_id), timeout_ms)
+            _set_reported(shard, group_id, is_reported=watched.is_overdue or group_id in named_ids)
             if any(standstill.may_lack_offset for standstill in watched.standstills.values()):
                 self._groups.on_offsets_missing(group_id)
             if timeout_ms > 0:
                 pause_s = min(pause_s, timeout_ms / 1000 / ROUNDS_PER_TIMEOUT)
             await pace.pause_if_due()
-        self._overdue = [
-            (shard, name, watched) for shard, name, watched in observed if watched.stuck or watched.unattended
-        ]
+        self._overdue = [(shard, name, watched) for shard, name, watched in observed if watched.is_overdue]
         await self._store_gone_services(observed, pace)
         await self._send_copies(observed, pace)
         return pause_s
@@ -244,10 +243,12 @@ class LagWatch:
 
     def _on_deleted(self, group_id: str) -> None:
         """Forget a group that a user has deleted. One that has only expired may still be stuck or gone."""
+        self._uncommitted.forget(group_id)
         for groups in self._shards.values():
             if (watched := groups.pop(group_id, None)) is not None:
                 watched.keep_only(())
                 watched.presence = Presence()
+                watched.judge(None, -1)
                 self._is_due.set()  # the round deletes its stored copy
 
     def _on_offsets_deleted(self, group_id: str, topics: Collection[str]) -> None:
@@ -259,6 +260,11 @@ class LagWatch:
         if (topic := self._node.image.topic(partition.topic)) is not None:
             with suppress(RefusedError):
                 self._watched(self._groups.shard(group_id), group_id).note_start(partition, topic, reader, offset)
+
+    def note_missing_commit(self, group_id: str) -> None:
+        """Report a group whose HTTP consumer seems to have relied on automatic commits that it did not get."""
+        self._uncommitted.add(group_id, self._node.clock.monotonic_ms())
+        self._is_due.set()
 
     async def _send_copies(self, observed: list[tuple[GroupShard, str, WatchedGroup]], pace: Pace) -> None:
         now_ms = self._node.clock.monotonic_ms()
@@ -387,7 +393,7 @@ class LagWatch:
 
     def stuck_groups(self) -> Iterator[Overdue]:
         for group_id, watched, group, timeout_ms in self._overdue_groups():
-            yield Overdue(group_id, len(watched.stuck), watched.still_stuck(group, timeout_ms))
+            yield Overdue(group_id, len(watched.stuck), watched.still_stuck(group, timeout_ms), watched.uncommitted)
 
     def gone_groups(self) -> Iterator[Overdue]:
         for group_id, watched, group, timeout_ms in self._overdue_groups():
@@ -399,10 +405,18 @@ class LagWatch:
                 yield group_id, watched, shard.groups.get(group_id), stuck_timeout_ms(group_id, self._node.image)
 
     def findings(self) -> Iterator[Finding]:
-        """Yield a notice for each of the first groups that are stuck or gone, and one of each kind for the rest."""
+        """Yield the notices about groups that are stuck or gone, or whose HTTP consumers do not commit."""
         describe_stuck = partial(stuck_text, now_ms=self._node.clock.monotonic_ms())
         yield from _notices(Condition.GROUP_STUCK, self.stuck_groups(), describe_stuck, "are stuck")
         yield from _notices(Condition.GROUP_GONE, self.gone_groups(), gone_text, "have no consumers any more")
+        yield from self._uncommitted.findings(self._node.clock.monotonic_ms())
+
+
+def _set_reported(shard: GroupShard, group_id: str, *, is_reported: bool) -> None:
+    group = shard.groups.get(group_id)
+    was_reported = group is not None and group.is_reported
+    if shard.leads and is_reported != was_reported:
+        shard.execute(lambda core, now: core.set_reported(group_id, now, is_reported=is_reported))
 
 
 def _store_service(shard: GroupShard, group_id: str, value: GoneServiceValue | None) -> bool:
@@ -415,15 +429,15 @@ def _store_service(shard: GroupShard, group_id: str, value: GoneServiceValue | N
 def _notices(
     condition: Condition,
     groups: Iterable[Overdue],
-    describe: Callable[[str, TopicPartition, Standstill, int], str],
+    describe: Callable[[Overdue, TopicPartition, Standstill], str],
     predicate: str,
 ) -> Iterator[Finding]:
     shown_count = 0
-    for group_id, count, partitions in groups:
-        if (first := next(partitions, None)) is None:
+    for overdue in groups:
+        if (first := next(overdue.partitions, None)) is None:
             continue
         if shown_count == NOTICES_MAX:
             yield Finding(condition, f"more groups {predicate}: `kraft group describe` names their partitions")
             return
         shown_count += 1
-        yield Finding(condition, describe(group_id, *first, count), group_id)
+        yield Finding(condition, describe(overdue, *first), overdue.group_id)

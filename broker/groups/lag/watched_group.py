@@ -72,7 +72,7 @@ def stuck_timeout_ms(group_id: str, image: Image) -> int:
 
 
 class WatchedGroup:
-    """The standstills of one group id. They outlast the group, which expires if it is empty and has no commit."""
+    """The standstills of one group id. They outlast a group that expires before a notice names it."""
 
     __slots__ = (
         "_clock",
@@ -84,6 +84,7 @@ class WatchedGroup:
         "stored_state",
         "stuck",
         "unattended",
+        "uncommitted",
     )
 
     def __init__(self, clock: Clock) -> None:
@@ -102,6 +103,8 @@ class WatchedGroup:
         """The partitions that were stuck in the last round, the longest first."""
         self.unattended: list[TopicPartition] = []
         """The other partitions in which records had waited too long for a service that is gone, the longest first."""
+        self.uncommitted: list[TopicPartition] = []
+        """If any partition was stuck: all partitions that had no commit, although records may wait in them."""
 
     def observe_members(self, group: Group | None, assigned: Readers, by_hand: Readers) -> Readers:
         """Take the members' partitions at the start of a round. Return all that had a reader since the last round."""
@@ -224,12 +227,20 @@ class WatchedGroup:
 
     # ---- verdicts (G8)
 
+    @property
+    def is_overdue(self) -> bool:
+        """Whether the last round has found the group stuck or gone."""
+        return bool(self.stuck or self.unattended)
+
     def judge(self, group: Group | None, timeout_ms: int) -> None:
-        """Bring `stuck`, `unattended` and `left_topics` up to date, at the end of a round."""
+        """Bring `stuck`, `uncommitted`, `unattended` and `left_topics` up to date, at the end of a round."""
         now_ms = self._clock.monotonic_ms()
         standstills = self.standstills
         stuck = {partition for partition, at in standstills.items() if at.is_stuck(timeout_ms, now_ms)}
         self.stuck = sorted(stuck, key=lambda partition: (-standstills[partition].attended_ms(now_ms), partition))
+        self.uncommitted = []
+        if stuck:
+            self.uncommitted = sorted(partition for partition, at in standstills.items() if at.may_wait_uncommitted)
         unattended = set()
         if self.presence.is_gone(timeout_ms, now_ms):
             topics = set(self.presence.last_topics)

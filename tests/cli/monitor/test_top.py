@@ -170,3 +170,16 @@ def test_text_is_shortened_by_the_columns_that_it_takes():
     assert [fit(text, 4) for text in ("abcde", "ab", "日本語", "e\u0301")] == ["ab..", "ab  ", "日..", "e\u0301   "]
     assert [clip("\x1b[31mabcd\x1b[0m", 2), clip("日本\x1b[0m", 3)] == ["\x1b[31mab\x1b[0m", "日\x1b[0m"]
     assert printable("\udcff\t") == r"\udcff\t"
+
+
+def test_figures_that_are_only_minimums_are_marked():
+    traffic = {"records_in_per_s": 5.0, "bytes_in_per_s": 1.0, "bytes_out_per_s": 1.0, "requests_per_s": 1.0}
+    silent = dict.fromkeys((*traffic, "cpu_percent", "busy_percent", "memory_bytes", "free_bytes"))
+    group = {"consumer_group_id": "billing", "type": "CLASSIC", "members_count": 1, "max_lag_topic_name": None}
+    lag = {"lag": 3, "lag_growth_per_s": None, "oldest_age_ms": 5_000, "stalled_ms": None, "is_lower_bound": True}
+    report = {"reasons": [], "conditions": [], "topics": [], "topics_count": None, "groups_count": 1, **traffic}
+    report["nodes"] = [{"node_id": 2, "state": "no answer", **silent}]
+    report["groups"] = [group | lag | {"stuck_count": 0, "unattended_count": 0}]
+    shown = lines(report)
+    assert shown[1].startswith("at least 5")
+    assert shown[-1].split() == ["billing", "1", ">=3", "-", ">=5", "s", "-", "classic"]

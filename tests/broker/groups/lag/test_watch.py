@@ -11,11 +11,14 @@ from api.http.groups.lag_history import LAG_HISTORY
 from broker.groups.lag import unread_records, watch
 from tests.api.kafka.harness.group_requests import coordinator
 from tests.api.kafka.harness.raw_client import RawClient
+from tests.cli.backups.conftest import kraft
 from tests.cli.backups.sites import records, running_site
 from tests.waiting import until
 from wire.messages import ApiKey
 from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from wire.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+
+__all__ = ["kraft"]
 
 pytestmark = pytest.mark.ci
 EARLIEST, LATEST = -2, -1
@@ -139,9 +142,114 @@ async def test_a_member_that_hangs_without_a_commit_stays_stuck_after_its_group_
     assert (row["consumer_id"], row["stalled_ms"] // 60_000) == (None, 5)
     await scene.groups.expire_offsets()
     await until(lambda: scene.groups.group("g") is None)
-    assert "stuck in t-0 at or before offset 3: records have waited 15 min for its first commit" in await scene.after(
-        10
+    notice = await scene.after(10)
+    assert "stuck in t-0 at or before offset 3: records have waited at least 15 min for its first commit" in notice
+    assert await listed_groups(scene) == ["g"]
+
+
+async def listed_groups(scene):
+    return [row["consumer_group_id"] for row in (await scene.site.http("GET", "/consumer-groups"))["data"]]
+
+
+async def hang_and_drop_out(scene):
+    await scene.join_before_a_record()
+    await scene.after(16)
+    await scene.beat(-1)
+
+
+async def serve_and_vanish(scene):
+    await scene.beat(0)
+    await scene.after(17)
+    await scene.beat(-1)
+    await scene.after(1)
+    await scene.site.write(records(b"d"))
+    await scene.groups.expire_offsets()
+    await until(lambda: scene.groups.group("g") is None)
+    await scene.after(16)
+
+
+async def read_without_a_commit(scene):
+    await scene.post("/consumers/g", {"name": "i", "auto.offset.reset": "earliest"})
+    await scene.post("/consumers/g/instances/i/assignments", {"partitions": [{"topic": "t", "partition": 0}]})
+    cluster = scene.site.cluster
+    async with cluster.client.get(cluster.url("/consumers/g/instances/i/records?timeout=5000")) as response:
+        assert await response.json(content_type=None)
+    async with cluster.client.delete(cluster.url("/consumers/g/instances/i"), headers=V2) as response:
+        assert response.status == 204
+    await scene.after(1)
+
+
+@pytest.mark.parametrize(
+    ("trouble", "condition"),
+    [
+        (hang_and_drop_out, "group_stuck"),
+        (serve_and_vanish, "group_gone"),
+        (read_without_a_commit, "group_not_committed"),
+    ],
+)
+async def test_a_group_without_a_commit_is_listed_and_can_be_deleted_while_a_notice_names_it(scene, trouble, condition):
+    await trouble(scene)
+    for _ in range(2):
+        await scene.groups.expire_offsets()
+        assert await listed_groups(scene) == ["g"]
+        await scene.site.http("GET", "/consumer-groups/g/lags")
+        await scene.after(1)
+    assert [finding.condition.label for finding in scene.node.health().findings] == [condition]
+    await scene.site.http("DELETE", "/consumer-groups/g")
+    for _ in range(2):
+        assert (await listed_groups(scene), scene.node.health().notices) == ([], [])
+        await scene.after(1)
+
+
+@pytest.mark.parametrize("trouble", [hang_and_drop_out, serve_and_vanish])
+async def test_a_group_without_a_commit_expires_when_its_notice_has_ended(scene, trouble):
+    await trouble(scene)
+    assert [row["consumer_group_id"] for row in (await scene.site.http("GET", "/consumer-lags"))["data"]] == ["g"]
+    await scene.set_timeout("-1")
+    await scene.after(1)
+    await scene.groups.expire_offsets()
+    await until(lambda: "g" not in scene.groups.shard("g").groups)
+
+
+async def test_a_member_can_join_a_group_that_only_its_notice_has_kept(scene):
+    await serve_and_vanish(scene)
+    await scene.beat(0)
+    assert (await scene.site.http("GET", "/consumer-groups/g"))["members_count"] == 1
+    await scene.after(1)
+    assert scene.node.health().notices == []
+
+
+async def test_the_notice_and_the_commands_name_partitions_without_a_commit_and_mark_minimums(scene, kraft):
+    await scene.site.http("PATCH", "/topics/t", json={"partitions_count": 2})
+    await scene.site.http(
+        "POST", "/topics/t/records", json={"partition_id": 1, "value": {"type": "STRING", "data": "x"}}
     )
+    await scene.site.commit("g", 3)
+    await scene.join_before_a_record()
+    notice = await scene.after(16)
+    assert "stuck in t-0 at offset 3" in notice
+    assert "has no commit in t-1, so the consumer may hang there instead" in notice
+    described = await kraft(scene.site, "group", "describe", "g")
+    assert "Group 'g' has no commit in t-1, so its consumer may hang there instead." in described.err
+
+    await scene.site.http(
+        "POST", "/topics/t/records", json={"partition_id": 1, "value": {"type": "STRING", "data": "y"}}
+    )
+    await scene.after(3)
+    _, exact, minimum = (await kraft(scene.site, "group", "describe", "g")).out.splitlines()
+    assert ">=" not in exact
+    assert re.search(r">=1 +>=\d+ min +>=\d+ min", minimum)
+
+
+async def test_the_history_shows_no_minimum_once_the_lag_is_exact(scene):
+    await scene.join_before_a_record()
+    assert await figures_of(scene) == (1, True, True)
+    await scene.beat(-1)
+    await scene.site.commit("g", 0)
+    assert await figures_of(scene) == (4, False, True)
+    (of_topic,) = (await scene.site.http("GET", "/consumer-lags?seconds=60"))["data"]
+    assert [sample["lag"] for sample in of_topic["samples"]][-1:] == [4]
+    assert {sample["lag"] for sample in of_topic["samples"]} == {None, 4}
 
 
 async def test_deleting_a_group_ends_its_notice(scene):
