@@ -18,7 +18,7 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
 from cli.terminal.partial_results import check_complete
 from cli.terminal.plain_text import printable
-from cli.terminal.rendering import Column, Columns, Document, age, count, print_rows
+from cli.terminal.rendering import Column, Columns, Document, age, at_least, count, print_rows
 from cli.terminal.setting_units import parse_setting
 from cli.terminal.watching import WatchableCommand, watch, watch_option
 from kraft_log.api_types import (
@@ -137,6 +137,7 @@ def list_groups(*, state: str | None, kinds: tuple[str, ...]) -> None:
         if any(map(_note_of, rows)):
             columns.append(Column("NOTE", _note_of))
         print_rows(invocation, columns, rows)
+        client.say_if_limited(invocation)
     else:
         invocation.notice(
             client.among_visible("No groups.")
@@ -154,8 +155,8 @@ _OFFSET_COLUMNS: Final[Columns[ConsumerLagData]] = (
     Column("CURRENT-OFFSET", lambda row: row["current_offset"]),
     Column("LOG-END-OFFSET", lambda row: row["log_end_offset"]),
     Column("LAG", lambda row: f">={row['lag']}" if row["lag"] and row.get("is_lower_bound") else row["lag"]),
-    Column("OLDEST", lambda row: age(row.get("oldest_age_ms"))),
-    Column("STALLED", lambda row: age(row.get("stalled_ms"))),
+    Column("OLDEST", lambda row: at_least(age(row["oldest_age_ms"]), is_lower_bound=row["is_lower_bound"])),
+    Column("STALLED", lambda row: at_least(age(row["stalled_ms"]), is_lower_bound=row["is_lower_bound"])),
     Column("CONSUMER-ID", lambda row: row["consumer_id"], spare=1),
     Column("HOST", lambda row: row["host"], spare=1),
     Column("CLIENT-ID", lambda row: row["client_id"], spare=1),
@@ -305,6 +306,8 @@ def _describe(
         }
         columns = [column for column in _QUEUE_COLUMNS if is_shown.get(column.heading, True)]
         _print_table(invocation, columns, queues, is_one_group=len(groups) == 1)
+    if not as_kafka:
+        client.say_if_limited(invocation)
     _name_stuck(invocation, offsets)
     for failure in dict.fromkeys(row["copy_failure"] for row in queues if row["copy_failure"]):
         invocation.notice(f"Dead letters are waiting: {failure}")
@@ -328,10 +331,24 @@ def _name_stuck(invocation: Invocation, rows: Sequence[ConsumerLagData]) -> None
         invocation.notice(f"Group '{name}' is stuck in {name_of(row)} {place} offset {row['stuck_offset']}.")
     if more_count := len(stuck[STUCK_NAMED_MAX:]):
         invocation.notice(f"--format json has the stuck_offset of {count(more_count, 'more partition')}.")
+    for name in dict.fromkeys(row["consumer_group_id"] for row in stuck[:STUCK_NAMED_MAX]):
+        _name_uncommitted(invocation, name, rows)
     unattended = Counter(row["consumer_group_id"] for row in rows if row.get("is_unattended"))
     for name, partitions_count in unattended.items():
         where = count(partitions_count, "partition")
         invocation.notice(f"Group '{printable(name)}' has no consumers any more, and records wait in {where}.")
+
+
+def _name_uncommitted(invocation: Invocation, group: str, rows: Sequence[ConsumerLagData]) -> None:
+    """Name a stuck group's other partitions in which records may wait without a commit."""
+    others = (row for row in rows if row["consumer_group_id"] == group and row["stuck_offset"] is None)
+    names = [name_of(row) for row in others if row["is_lower_bound"] or (row["current_offset"] is None and row["lag"])]
+    if not names:
+        return
+    where = ", ".join(names[:STUCK_NAMED_MAX])
+    if more_count := len(names[STUCK_NAMED_MAX:]):
+        where += f" and {count(more_count, 'more partition')}"
+    invocation.notice(f"Group '{printable(group)}' has no commit in {where}, so its consumer may hang there instead.")
 
 
 def _explain_missing_rows(

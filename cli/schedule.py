@@ -206,6 +206,8 @@ def list_schedules(*, topic: str | None, limit: int) -> None:
             print_data(row[name])
     elif rows or invocation.is_machine_readable:
         print_rows(invocation, columns if any(row["obstacle"] for row in rows) else columns[:-1], rows)
+        if topic is None:
+            client.say_if_limited(invocation)
     else:
         invocation.notice(
             f"Topic {topic} has no pending schedules."

@@ -92,6 +92,7 @@ def list_transactions(*, text: str | None, only_open: bool, hanging: bool, limit
         show = partial(_print_ids, invocation, ids)
     if rows or invocation.is_machine_readable:
         show()
+        client.say_if_limited(invocation)
     elif not unanswered:
         nothing = (
             client.among_visible("No such transactional ids.")

@@ -9,6 +9,7 @@ import os
 import re
 import ssl
 import sys
+import threading
 from collections.abc import Sequence
 from contextlib import closing
 from functools import cached_property, partial
@@ -28,7 +29,6 @@ from cli.client.bootstrap import (
     share_address,
 )
 from cli.client.login import Login, TokenLogin
-from cli.local.data_directory import ADMIN
 from cli.terminal.failure import OLDER_NODE, ExitCode, Failure
 from cli.terminal.invocation import Invocation
 from cli.terminal.output import check_reader
@@ -182,6 +182,8 @@ class HttpClient:
         """The size to which a restore or a mirror keeps its appends, once a larger one was too large or too slow."""
         self.limits_whole_writes = True
         """Whether the timeout also ends a write that is still moving. Otherwise it counts only silence."""
+        self._has_limited_list = threading.Event()
+        """Is set once a node has said that a list shows only what the user may see. `another` shares it."""
         self.api = Api(lambda call, options: self.ask(call, **options))
         self.runtime = _Runtime(has_given_server=any(server.learned_by is None for server in servers))
         self._requester = Requester(self.runtime, servers, _Credentials(), timeout_s, self.cluster)
@@ -207,6 +209,7 @@ class HttpClient:
         """Create a client with the same servers for another thread; it is closed at the command's end."""
         client = HttpClient(self.servers, timeout_s=self.timeout_s, cluster=self.cluster)
         client.append_size = self.append_size
+        client._has_limited_list = self._has_limited_list
         client.limits_whole_writes = self.limits_whole_writes
         click.get_current_context().call_on_close(client.close)
         return client
@@ -247,14 +250,21 @@ class HttpClient:
 
     @property
     def limited_user(self) -> str | None:
-        """The user who is logged in, unless that is the administrator. ACLs may hide things from such a user."""
+        """The words for the user if ACLs have limited a list that this command has read, or else None."""
+        if not self._has_limited_list.is_set():
+            return None
         login = self.server.access.login
-        return None if login is None or login.user == ADMIN else login.user
+        return login.user if isinstance(login, Login) else "this user"
+
+    def say_if_limited(self, invocation: Invocation) -> None:
+        """Tell a user whom ACLs limit that the printed list may lack something."""
+        if (user := self.limited_user) is not None:
+            invocation.notice(f"This shows only what {user} may see.")
 
     def empty_text(self, things: str, advice: str = "") -> str:
         """Return the message for an empty list of `things`, such as "topics".
 
-        For a user other than the administrator, the message does not claim that none exist, because ACLs may hide them.
+        For a user whom ACLs limit, the message does not claim that none exist.
         """
         user = self.limited_user
         return f"No {things} yet{advice}" if user is None else f"There are no {things} that {user} may see."
@@ -293,7 +303,7 @@ class HttpClient:
         self._requester.timeout_s = self.timeout_s
         self._requester.user_agent = self.user_agent
         try:
-            return run(self._requester.request(call, options))
+            answer = run(self._requester.request(call, options))
         except errors.KraftError as error:
             if isinstance(silence := error.__cause__, NoAnswerError):
                 is_repeatable = options.get("repeatable", call.is_repeatable)
@@ -302,6 +312,10 @@ class HttpClient:
                 raise Failure(str(error)) from error
             failure = RequestFailure(error)
             cause = error
+        else:
+            if "kraft-limited" in answer.headers:
+                self._has_limited_list.set()
+            return answer
         if failure.status == HTTPStatus.UNAUTHORIZED:
             login = self.server.access.login
             if not failure.outcome_is_unknown and isinstance(login, Login) and login.try_with_mark():

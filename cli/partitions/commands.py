@@ -100,6 +100,8 @@ def list_all(*, topics: tuple[str, ...], broker_id: int | None, internal: bool, 
         unanswered += lacks_of(listed, shown, needs_offsets=needs_offsets)
     if rows or invocation.is_machine_readable:
         print_rows(invocation, COLUMNS, [rows[key] for key in sorted(rows)])
+        if not topics:
+            client.say_if_limited(invocation)
     elif not unanswered:
         is_any = not chosen and broker_id is None
         invocation.notice(

@@ -174,6 +174,8 @@ def list_schemas(*, subject: str | None, deleted: bool) -> None:
         return
     state = Column[RegisteredSchema]("DELETED", lambda row: "yes" if row["deleted"] else None)
     print_rows(invocation, (*COLUMNS, state) if deleted else COLUMNS, rows)
+    if subject is None:
+        client.say_if_limited(invocation)
 
 
 def _find(client: HttpClient, subject: str, version: str) -> RegisteredSchema:

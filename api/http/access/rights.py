@@ -67,6 +67,13 @@ class Rights:
         return self._authorizer.is_off
 
     @property
+    def limits_response(self) -> bool:
+        """Whether ACLs decide what the route's response lists for this client, even if they hide nothing now."""
+        if self._authorizer.control is not AccessControl.ON or self._authorizer.is_super_user(self.identity):
+            return False
+        return any(need.named_in is NamedIn.ANSWER for need in self._needs)
+
+    @property
     def login_ends_in_s(self) -> float | None:
         """The seconds until the client's token expires, or None for a login that does not expire."""
         ends_at_s = self._login.ends_at_s
@@ -178,7 +185,7 @@ class Rights:
     def require(self, need: Need, name: str, *, is_named: bool = True) -> None:
         """Refuse the request unless the client meets `need` for the resource `name`. The route need not declare it."""
         logs_refusal = need.is_reported or self._authorizer.control is AccessControl.ON
-        if not self._has(need, name, logs_refusal=logs_refusal):
+        if not self._has(need, name, logs_refusal=logs_refusal and not need.is_probe):
             raise self._refusal(need, name if is_named else "")
         self._granted.add((need, name))
 

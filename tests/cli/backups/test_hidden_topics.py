@@ -74,6 +74,21 @@ async def test_a_dry_run_does_not_deny_the_letters_that_it_may_not_see(kraft, so
 
 
 @pytest.mark.ci
+async def test_a_limited_user_is_told_so_whether_or_not_anything_is_hidden(kraft, source, as_team):
+    await kraft(source, "group", "seek", "billing", "--to", "start", "-t", "t")
+    for things in ("topic", "group", "partition", "schedule", "schema", "transaction"):
+        assert "that team may see" in (await as_team(things, "list")).err, things
+    await kraft(source, "acl", "grant", "team", "read", "t", "-g", "billing")
+    await kraft(source, "acl", "grant", "team", "describe-configs", "t")
+    lists = ["topic list", "topic describe", "group list", "group describe billing", "partition list"]
+    for command in lists:
+        assert "This shows only what team may see." in (await as_team(*command.split())).err, command
+    await source.http("PUT", "/access-control", json={"control": "off"})
+    for command in lists:
+        assert "may see" not in (await as_team(*command.split())).err, command
+
+
+@pytest.mark.ci
 async def test_offsets_in_a_hidden_topic_do_not_count_as_deleted(kraft, source, as_team):
     await kraft(source, "group", "seek", "billing", "--to", "start", "-t", "t")
     await kraft(source, "acl", "grant", "team", "delete", "-g", "billing")

@@ -79,11 +79,10 @@ def test_a_prompt_asks_once(monkeypatch):
 
 
 @pytest.mark.parametrize("things", ["topic", "group", "partition"])
-def test_an_empty_list_is_one_of_what_the_user_may_see(kraft, cluster, monkeypatch, things):
+def test_an_empty_list_is_plainly_empty_for_a_user_whom_no_acl_limits(kraft, cluster, monkeypatch, things):
     cluster.rules.append(lambda *_: (200, {"data": [], "metadata": {"next": None}}))
     monkeypatch.setenv("KRAFT_PASSWORD", "wonderland")
-    assert kraft(things, "list", "--user", "alice").err == f"There are no {things}s that alice may see.\n"
-    assert kraft(things, "list").err.startswith(f"No {things}s yet")
+    assert kraft(things, "list", "--user", "alice").err.startswith(f"No {things}s yet")
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
