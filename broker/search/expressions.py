@@ -78,7 +78,8 @@ def parse_expression(expression: str, *, parameter: str, example: str, may_be_na
         if not readings:
             raise _refusal(parameter, str(error), example) from None
     if not readings:
-        raise _refusal(parameter, f"no operator follows within {PATH_CHARACTERS_MAX} characters", example)
+        where = f" in its first {PATH_CHARACTERS_MAX} characters" if len(expression) > PATH_CHARACTERS_MAX else ""
+        raise _refusal(parameter, f"it has no operator between a field and a value{where}", example)
     path, colon, value = expression.partition(":")
     if colon and path.count(".") < STEPS_MAX:
         # The last reading takes every character literally, including quotes and spaces.

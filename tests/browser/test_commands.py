@@ -114,3 +114,29 @@ async def test_a_get_with_a_body_says_that_a_browser_cannot_send_it_and_its_comm
     assert (committed["topic"], committed["offset"]) == ("asked", 1)
     await tab.request.delete(f"{home}/consumers/asking/instances/i", headers=headers)
     ask(cluster, "DELETE", "/consumer-groups/asking")
+
+
+async def test_no_command_is_shown_or_copied_while_a_part_of_its_path_is_empty(tab, cluster):
+    paths = cluster[1].ask("/openapi.json")["paths"]
+    named = {
+        operation["operationId"]
+        for path, methods in paths.items()
+        for operation in methods.values()
+        if "operationId" in operation and "{" in path.replace("{cluster_id}", "")
+    }
+    name = paths["/config/{subject}"]["delete"]["operationId"]
+    await tab.goto(f"{address(cluster)}/docs?operation={name}")
+    operation = tab.locator(f"#{name}")
+    await expect(operation.locator(".command")).to_be_visible()
+    await tab.evaluate(OPEN_ALL)
+    await expect(tab.locator("details[id]:not(:has(.command))")).to_have_count(0)
+    commands = await tab.locator("details[id]").evaluate_all(COMMANDS)
+    assert {name for name, command, _, _ in commands if "curl" not in command} == named
+    await tab.goto(f"{address(cluster)}/docs?operation={name}")
+    for typed in ("", ".", ".."):
+        await operation.locator("input[name=subject]").fill(typed)
+        await button(operation, "Copy command").click()
+        await expect(tab.get_by_text("Command not copied: enter a name for subject first")).to_be_visible()
+        await button(tab, "Close").click()
+    await operation.locator("input[name=subject]").fill("a")
+    await expect(operation.locator(".command")).to_contain_text("/config/a")

@@ -226,3 +226,31 @@ async def test_a_search_denies_no_job_before_the_page_knows_the_topics_of_its_qu
     await tab.route("**/share-groups/search", lambda _: None)
     await tab.goto(f"{address(node)}/queues?queue=search")
     await finds(tab, waiting.id, "incomplete in this queue")
+
+
+@pytest.mark.parametrize(("action", "state"), [("Retry", "waiting"), ("Discard", "discarded")])
+@pytest.mark.parametrize("by", ["key", "ref"])
+async def test_found_dead_job_follows_its_retry_or_discard(tab, node, by, action, state):
+    name = f"{by}-{state}"
+    with Client(node.servers) as client:
+        job = Queue(name, client=client, partitions=1).task(name="charge")(lambda: None).using(key="acme").enqueue()
+    finish(node, name, "reject")
+    await until(lambda: state_of(node, name, job.ref)["state"] == "dead")
+    await tab.goto(f"{address(node)}/queues?queue={name}")
+    await expect(tab.get_by_role("combobox", name="Topic")).to_contain_text(name)
+    await finds(tab, "acme" if by == "key" else job.ref, "dead")
+    await tab.get_by_label("Search by").select_option("key")
+    await tab.get_by_label("Search dead letters").fill("acme")
+    await expect(button(tab, "Retry all")).to_be_hidden()
+    await button(tab, f"{action} these").click()
+    dialog = tab.get_by_role("dialog")
+    await expect(dialog).to_contain_text("Only those with the key “acme”.")
+    if action == "Discard":
+        await dialog.get_by_label("to confirm").fill(name)
+    await button(dialog, action).click()
+    await expect(tab.get_by_role("status", name="Found jobs").locator(".badge")).to_have_text(state)
+
+
+async def test_page_of_a_missing_queue_calls_it_a_queue(tab, node):
+    await tab.goto(f"{address(node)}/queues?queue=nope")
+    await expect(tab.get_by_role("alert")).to_contain_text("There is no queue “nope”")

@@ -99,6 +99,21 @@ async def test_a_refused_request_hides_only_its_own_part_and_a_new_permission_ne
     await expect(tab.get_by_text("The cluster is healthy")).to_be_visible()
 
 
+async def test_a_limited_user_is_told_that_lists_show_only_what_that_user_may_see(tab, node):
+    note = tab.get_by_text("lists and their totals show only what you may see")
+    await tab.goto(address(node))
+    await log_in(tab, "carol")
+    await expect(tab.get_by_text("No group has lag, as far as you may see")).to_be_visible()
+    for page in ("topics", "groups", "queues", "schedules", "schemas", "transactions"):
+        await tab.goto(f"{address(node)}/{page}")
+        await expect(note).to_be_visible()
+        if page != "topics":
+            await expect(tab.get_by_role("main").get_by_text("as far as you may see")).to_be_visible()
+    await expect(tab.get_by_text("Hanging transactions are not shown")).to_be_visible()
+    await button(tab, "Log out").click()
+    await expect(note).to_be_hidden()
+
+
 async def test_the_commands_of_a_user_with_a_token_take_it_from_a_variable_or_a_file(tab, node, tmp_path):
     await tab.goto(f"{address(node)}/docs?operation=listKraftUsers")
     await log_in(tab, "root")
@@ -158,6 +173,7 @@ async def test_an_open_cluster_is_secured_from_its_page_and_a_new_password_keeps
     await button(dialog, "Log in").click()
     await expect(dialog).to_contain_text("The connection to the node was lost.")
     await button(dialog, "Log in").click()
+    await expect(dialog).to_have_count(0)
     await expect(button(tab, "Log in")).to_be_hidden()
     await button(modes, "On").click()
     await button(dialog, "Change").click()

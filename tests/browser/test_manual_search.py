@@ -54,6 +54,7 @@ async def test_the_navigation_leads_to_a_search_that_finds_settings_and_the_word
     results = tab.get_by_role("search").get_by_role("link")
     for typed, section in {
         "change password": "authentication.md#users",
+        "log in": "operate/authentication.md",
         "forgot password": "security.md#the-password-of-admin",
         "increase partitions": "cheat-sheet.md#add-partitions",
         "rotate certificate": "security.md#renew-certificates",
@@ -63,3 +64,11 @@ async def test_the_navigation_leads_to_a_search_that_finds_settings_and_the_word
         await expect(results.first).to_be_visible()
         first = await results.evaluate_all("links => links.slice(0, 5).map((link) => link.href)")
         assert any(section in address for address in first), (typed, first)
+
+
+async def test_a_phone_shows_a_setting_with_its_meaning_without_scrolling_sideways(tab, cluster):
+    await tab.set_viewport_size({"width": 390, "height": 800})
+    await tab.goto(f"http://127.0.0.1:{cluster[1].port}/console/manual/reference/configuration.md")
+    meaning = tab.get_by_text("Id of this node, unique in the cluster.")
+    box = await meaning.bounding_box()
+    assert 0 <= box["x"] < box["x"] + box["width"] <= 390

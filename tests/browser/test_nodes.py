@@ -56,6 +56,7 @@ async def test_a_page_that_lacks_the_files_of_another_one_gets_them_from_a_node_
     cluster[3].kill()
     try:
         await expect(tab.get_by_text("Switched to")).to_be_visible()
+        await expect(tab.locator("dd", has_text="http://")).not_to_contain_text(f":{cluster[3].port}")
         await tab.get_by_role("link", name="Groups", exact=True).click()
         await expect(tab.get_by_role("heading", level=1)).to_have_text("Groups")
         assert f":{cluster[3].port}/" not in tab.url
@@ -97,6 +98,26 @@ async def test_notices_show_commands_as_code_and_fold_beyond_the_first_two(tab, 
     notices.append("fifth")
     await expect(tab.get_by_text("3 more notices")).to_be_focused(timeout=15_000)
     await expect(shown).to_have_count(5)
+    await tab.unroute_all(behavior="wait")
+
+
+async def test_the_link_to_a_runbook_keeps_the_focus_while_the_verdict_changes(tab, cluster):
+    notices = ["first"]
+
+    async def with_notices(route):
+        conditions = [
+            {"name": text, "severity": "notice", "message": text, "recipe": f"docs/operate/{text}.md"}
+            for text in notices
+        ]
+        await route.fulfill(json=await (await route.fetch()).json() | {"notices": notices, "conditions": conditions})
+
+    await tab.route("**/-/health*", with_notices)
+    await tab.goto(address(cluster))
+    link = tab.locator(".verdict a[href$='first.md']")
+    await link.focus()
+    notices.insert(0, "earlier")
+    await expect(tab.get_by_role("link", name="Open the runbook")).to_have_count(2)
+    await expect(link).to_be_focused()
     await tab.unroute_all(behavior="wait")
 
 

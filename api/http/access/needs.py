@@ -41,8 +41,6 @@ class Need(NamedTuple):
     """If True, every client that has logged in meets the need."""
     is_reported: bool = True
     """Whether a client that lacks this right is listed while access control is in the mode `report`."""
-    is_probe: bool = False
-    """Whether clients use the route to find out if they must log in. A refusal is then no denial, and is not logged."""
 
 
 Needs: TypeAlias = tuple[Need, ...]
@@ -108,4 +106,3 @@ DESCRIBE_CONFIGS: Final = (on_cluster(Operation.DESCRIBE_CONFIGS),)
 ALTER_CONFIGS: Final = (on_cluster(Operation.ALTER_CONFIGS),)
 LOGIN: Final = (Need(Operation.DESCRIBE, ResourceType.CLUSTER, or_login=True),)
 """The need that any logged-in client meets. Kafka's listeners also describe the cluster to every such client."""
-LOGIN_PROBE: Final = (LOGIN[0]._replace(is_probe=True),)

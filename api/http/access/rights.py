@@ -185,7 +185,7 @@ class Rights:
     def require(self, need: Need, name: str, *, is_named: bool = True) -> None:
         """Refuse the request unless the client meets `need` for the resource `name`. The route need not declare it."""
         logs_refusal = need.is_reported or self._authorizer.control is AccessControl.ON
-        if not self._has(need, name, logs_refusal=logs_refusal and not need.is_probe):
+        if not self._has(need, name, logs_refusal=logs_refusal):
             raise self._refusal(need, name if is_named else "")
         self._granted.add((need, name))
 

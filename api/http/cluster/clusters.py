@@ -2,7 +2,7 @@
 
 from aiohttp import web
 
-from api.http.access.needs import LOGIN, LOGIN_PROBE
+from api.http.access.needs import LOGIN
 from api.http.protocol.answers import Answer, Listing, ListMetadata, Relationship, Resource
 from api.http.routing.context import context_of
 from api.http.routing.declaration import route
@@ -59,7 +59,7 @@ class ClusterDataList(Listing, tag="KafkaClusterList"):
     data: list[ClusterData]
 
 
-@route("GET", "/", "getRoot", needs=LOGIN_PROBE)
+@route("GET", "/", "getRoot", needs=LOGIN)
 async def get_root(request: web.Request) -> ApiRoot:
     """Get the links to the API, the console and the API's documentation."""
     root = public_url(request)

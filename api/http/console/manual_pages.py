@@ -13,6 +13,7 @@ import re
 from collections import Counter
 from functools import cache, partial
 from html import escape
+from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
@@ -165,12 +166,20 @@ def render(name: str, markdown: str) -> str:
         token.attrs.pop("style", None)  # the alignment of a column, which the content security policy forbids
         if token.type == "heading_open":
             token.attrs["id"] = _next_anchor(tokens[index + 1].content, used_anchors)
+        if token.type == "table_open" and _lists_settings(tokens, index):
+            token.attrs["class"] = "of-settings"
         _serve_links(name, token.children or [])
     return FRAME.format(
         title=escape(markdown.partition("\n")[0].removeprefix("# ")),
         root="../" * (name.count("/") + 2),
         content=parser.renderer.render(tokens, parser.options, {}),
     )
+
+
+def _lists_settings(tokens: list[Token], table_index: int) -> bool:
+    """Whether the table that opens at this index has the columns of the settings' reference, which a phone stacks."""
+    head = takewhile(lambda token: token.type != "thead_close", islice(tokens, table_index, None))
+    return [token.content for token in head if token.type == "inline"][1:] == ["type", "default", "meaning"]
 
 
 def _serve_links(page: str, parts: list[Token]) -> None:

@@ -1,7 +1,7 @@
 // Draws values over time as lines.
 
 import { drawing, element, show } from "./elements.js";
-import { time, timeZone } from "./format.js";
+import { atLeast, time, timeZone } from "./format.js";
 
 const HEIGHT = 130;
 const LEFT = 58;
@@ -14,7 +14,7 @@ const SHORTEST_MS = 300_000;
 const STEPS_MS = [10_000, 60_000, 300_000, 900_000, 3_600_000];
 
 /**
- * `format(value)` gives the texts; `isWhole`: values have no fractions. Returns `{root, setSeries}`: `setSeries([{name, points, colour?}],
+ * `format(value)` gives the texts; `isWhole`: values have no fractions. Returns `{root, setSeries}`: `setSeries([{name, points, colour?, isLowerBound?}],
  * [from, to], remark?)` takes points `[ms, value]` in order; a null value is a gap. `colour` is a class.
  */
 export function createChart({ title, format, isWhole = false }) {
@@ -92,13 +92,13 @@ export function createChart({ title, format, isWhole = false }) {
     const found = series.map(({ points }) => (ms === null ? points.at(-1) : nearest(points, ms)));
     const at = ms !== null && found.find(Boolean)?.[0];
     if (at) plot.append(drawing("line", { class: "cursor", x1: x(at), x2: x(at), y1: TOP, y2: HEIGHT - BOTTOM }));
-    const texts = series.map(({ name, colour }, index) =>
+    const texts = series.map(({ name, colour, isLowerBound }, index) =>
       element(
         "span",
         {},
         element("i", { class: colour ?? `colour-${index % COLOURS}` }),
         name && `${name} `,
-        element("b", {}, found[index] ? format(found[index][1]) : "–"),
+        element("b", {}, found[index] ? atLeast(format(found[index][1]), isLowerBound) : "–"),
       ),
     );
     show(values, at && time(at).slice(11, 19), texts);

@@ -104,7 +104,7 @@ export function createDeadLetters(group, onChange) {
       clear({
         filters: { ...filters, kind: one.kind, task: one.task, until: one.last_timestamp && one.last_timestamp + 1 },
         discard,
-        subject: subjectOf(one),
+        subject: [subjectOf(one), searchText(filters)],
       });
     const whole = total ?? queue.dead_count;
     const missingCount = isSearch ? 0 : Math.min(countBefore, queue.dead_count) - whole;
@@ -193,4 +193,10 @@ export function createDeadLetters(group, onChange) {
   }
 
   return { root, update, end: () => scanning?.abort() };
+}
+
+/** The sentence by which a dialog says that a search narrows what it acts on. */
+function searchText({ reason, key }) {
+  if (reason !== undefined) return `Only those whose reason contains “${reason}”. `;
+  return key !== undefined && `Only those with the key “${key}”. `;
 }

@@ -14,6 +14,9 @@ export const DECODERS = [
   ["hex", "Hex"],
 ];
 
+/** The names of the decoders whose text a node's search does not have. */
+export const UNSEARCHED = new Map(DECODERS.filter(([name]) => ["integer", "msgpack", "hex"].includes(name)));
+
 /** Whether the decoder needs the stored bytes of a part that the node has decoded. */
 export const needsStored = (part, decoder) => Boolean(part?.isDecoded) && !["auto", "json", "schema"].includes(decoder);
 

@@ -110,3 +110,6 @@ export function rate(value) {
 export function counted(number, noun) {
   return `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 }
+
+/** Marks the text of a figure that is only a minimum. */
+export const atLeast = (text, isLowerBound) => (isLowerBound && text !== "–" ? `≥ ${text}` : text);

@@ -4,11 +4,12 @@ import { pageAddress, queueAddress, recordAddress, topicAddress } from "./addres
 import { COLOURS, createChart, lastHour } from "./chart.js";
 import { changeOf } from "./consequences.js";
 import { openForm } from "./dialog.js";
-import { badge, element, field, pageHead, show, trail } from "./elements.js";
+import { badge, element, field, pageHead, show, trail, update } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { requiredSelect } from "./form.js";
 import { count, counted, duration } from "./format.js";
-import { growthText, LAG_COLUMNS, lagText, overdueBadge, pointsOf, waitText } from "./lags.js";
+import { growthText, isInDoubt, LAG_COLUMNS, lagText, overdueBadge, seriesOf, waitText } from "./lags.js";
+import { amongVisible } from "./limited_lists.js";
 import { notice } from "./notices.js";
 import { resetOffsets } from "./offset_reset.js";
 import { call } from "./request.js";
@@ -31,7 +32,7 @@ export function typeText(group) {
   return group.type.toLowerCase() + (group.is_mixed_consumer_group ? " (mixed)" : "");
 }
 
-/** `mayBeStuck`: the group's lag is not known, so no state is shown as a good one. */
+/** `mayBeStuck`: the group's lag is not known or not harmless, so no state is shown as a good one. */
 export function stateBadge(state, { mayBeStuck = false } = {}) {
   const kind = STATES[state] ?? "warning";
   return badge(state.toLowerCase().replaceAll("_", " "), mayBeStuck && kind === "good" ? "" : kind);
@@ -84,17 +85,17 @@ function removeTopic(group, lags) {
 
 export function openGroup(root, route, group) {
   const problem = element("div");
-  const stuck = element("div");
+  const stuck = element("div", { class: "troubles" });
   const figures = element("div", { class: "pane" });
   const members = element("div");
   const chart = createChart({ title: "Lag", format: count, isWhole: true });
-  const looks = []; // {at, total, lags} where lags are by topic and partition
+  const looks = []; // {at, total, lags, minimums} where lags are by topic and partition
   let lags = [];
 
   const table = createTable({
     label: "Lag by partition",
     identity: ["topic_name", "partition_id"],
-    empty: "The group has no committed offsets and no assigned partitions",
+    empty: () => amongVisible("The group has no committed offsets and no assigned partitions"),
     columns: [
       {
         title: "Topic",
@@ -127,9 +128,10 @@ export function openGroup(root, route, group) {
       LAG_COLUMNS.oldest,
       {
         title: "Stalled",
-        cell: (one) => element("span", { class: isStuck(one) && "warning-text" }, waitText(one.stalled_ms)),
+        cell: (one) =>
+          element("span", { class: isStuck(one) && "warning-text" }, waitText(one.stalled_ms, one.is_lower_bound)),
         isNumber: true,
-        width: "85px",
+        width: "100px",
         order: (one) => one.stalled_ms,
         hint: "How long the committed offset has stood still while records waited",
       },
@@ -172,10 +174,12 @@ export function openGroup(root, route, group) {
     const { data, unanswered = [] } = await call("listKafkaConsumerLags", { group }, asked);
     lags = data;
     const total = unanswered.length > 0 ? null : totalLag(lags);
-    looks.push({ at: Date.now(), total, lags: new Map(lags.map((one) => [keyOf(one), one.lag])) });
+    const minimums = String(lags.filter(isLowerBound).map(keyOf));
+    if (minimums !== looks.at(-1)?.minimums) looks.length = 0; // the step from a minimum to an exact lag is no growth
+    looks.push({ minimums, at: Date.now(), total, lags: new Map(lags.map((one) => [keyOf(one), one.lag])) });
     if (looks.length > LOOKS_KEPT) looks.shift();
     showFigures(facts, total);
-    show(stuck, stuckNotice(lags.filter(isStuck)), goneNotice(lags));
+    update(stuck, stuckNotice(lags), goneNotice(lags), uncommittedNotice(lags));
     table.setRows(lags);
     show(members, readers.length > 0 && memberList(readers, lags));
     return unanswered;
@@ -184,7 +188,7 @@ export function openGroup(root, route, group) {
   async function loadHistory(signal) {
     const { data } = await call("listKraftConsumerLags", { group, seconds: 3600, limit: COLOURS }, { signal });
     const series = data
-      .map((one) => ({ name: one.topic_name, points: pointsOf(one) }))
+      .map((one) => seriesOf(one.topic_name, one))
       .sort((one, other) => (one.name < other.name ? -1 : 1));
     chart.setSeries(series, lastHour(series));
   }
@@ -194,13 +198,19 @@ export function openGroup(root, route, group) {
     const last = looks.at(-1);
     const hasTrend = first !== last && first.total !== null && last.total !== null;
     const perSecond = hasTrend ? ((last.total - first.total) * 1000) / (last.at - first.at) : null;
-    const isCatchingUp = total > 0 && perSecond < 0;
+    const isMinimum = lags.some(isLowerBound);
+    const isCatchingUp = total > 0 && perSecond < 0 && !isMinimum;
+    const state = stateBadge(facts.state, { mayBeStuck: isInDoubt(total, isMinimum) });
     show(
       figures,
       tiles([
-        ["State", overdueBadge(lags.some(isStuck), lags.some(isUnattended)) || stateBadge(facts.state)],
-        ["Lag", lagText(total, lags.some(isLowerBound)), "Consumer lag: records that the group has not read yet"],
-        ["Oldest unread", waitText(oldestAge(lags)), "The age of the oldest record that the group has not read yet"],
+        ["State", overdueBadge(lags.some(isStuck), lags.some(isUnattended)) || state],
+        ["Lag", lagText(total, isMinimum), "Consumer lag: records that the group has not read yet"],
+        [
+          "Oldest unread",
+          waitText(oldestAge(lags), isMinimum),
+          "The age of the oldest record that the group has not read yet",
+        ],
         ["Change/s", growthText(perSecond)],
         [
           "Caught up",
@@ -250,6 +260,7 @@ const keyOf = (one) => `${one.partition_id}/${one.topic_name}`;
 const isStuck = (one) => Number.isInteger(one.stuck_offset);
 const isUnattended = (one) => one.is_unattended;
 const isLowerBound = (one) => one.is_lower_bound;
+const mayWaitUncommitted = (one) => one.is_lower_bound || (one.current_offset === null && one.lag > 0);
 
 /** The sum of the known lags, or null instead of a 0 that may be false. */
 function totalLag(lags) {
@@ -267,16 +278,40 @@ function oldestAge(lags) {
   return isLacking || known.length === 0 || (oldest === 0 && known.length < lags.length) ? null : oldest;
 }
 
-function stuckNotice(lags) {
+/** The partitions as a list in a sentence. */
+function namesOf(lags) {
+  const names = lags.slice(0, STUCK_NAMED_MAX).map((one) => `${one.topic_name}-${one.partition_id}`);
+  return names.join(", ") + moreOf(lags);
+}
+
+const moreOf = (lags) => (lags.length > STUCK_NAMED_MAX ? ` and ${count(lags.length - STUCK_NAMED_MAX)} more` : "");
+
+function stuckNotice(all) {
+  const lags = all.filter(isStuck);
   const links = lags.slice(0, STUCK_NAMED_MAX).flatMap((one, index) => {
     const href = recordAddress(one.topic_name, one.partition_id, one.stuck_offset);
     const place = one.is_lower_bound ? "at or before" : "at";
     const text = `${one.topic_name}-${one.partition_id} ${place} offset ${one.stuck_offset}`;
     return [index > 0 ? ", " : "", element("a", { href }, text)];
   });
-  const more = lags.length > STUCK_NAMED_MAX ? ` and ${count(lags.length - STUCK_NAMED_MAX)} more` : "";
-  const advice = ". Records wait, and the commit does not move. The consumer's log may say why.";
-  return lags.length > 0 && notice("warning", element("span", {}, "The group is stuck in ", ...links, more, advice));
+  const uncommitted = all.filter((one) => !isStuck(one) && mayWaitUncommitted(one));
+  const sentences = [
+    ". Records wait, and the commit does not move. ",
+    uncommitted.length > 0 &&
+      `The group has no commit in ${namesOf(uncommitted)}, so the consumer may hang there instead. `,
+    "The consumer's log may say why.",
+  ];
+  return (
+    lags.length > 0 &&
+    notice("warning", element("span", {}, "The group is stuck in ", ...links, moreOf(lags), sentences))
+  );
+}
+
+/** Says why figures are unknown or only minimums. */
+function uncommittedNotice(lags) {
+  const unknown = lags.filter(isLowerBound);
+  const text = `The lag is not fully known: the group has no commit in ${namesOf(unknown)}. Until it commits, only the records that came after a consumer got the partition are counted.`;
+  return unknown.length > 0 && notice("", text);
 }
 
 function goneNotice(lags) {

@@ -5,8 +5,9 @@ import { element, pageHead, show } from "./elements.js";
 import { keepLoaded } from "./figures.js";
 import { count, counted } from "./format.js";
 import { openGroup, stateBadge, typeText } from "./group_page.js";
-import { lagText, overdueBadge, waitText } from "./lags.js";
+import { isInDoubt, lagText, overdueBadge, waitText } from "./lags.js";
 import { createLazyCells } from "./lazy_cells.js";
+import { amongVisible } from "./limited_lists.js";
 import { call } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
@@ -39,7 +40,9 @@ function openList(root, route) {
   const stateCell = (group) =>
     summaryCell(
       group,
-      (one) => overdueBadge(one.stuck_count > 0, one.unattended_count > 0) || stateBadge(group.state),
+      (one) =>
+        overdueBadge(one.stuck_count > 0, one.unattended_count > 0) ||
+        stateBadge(group.state, { mayBeStuck: isInDoubt(one.total_lag, one.is_lower_bound) }),
       () => stateBadge(group.state, { mayBeStuck: true }),
     );
   const remark = element("small");
@@ -55,7 +58,7 @@ function openList(root, route) {
   const table = createTable({
     label: "Consumer groups",
     identity: ["consumer_group_id"],
-    empty: "No consumer group",
+    empty: () => amongVisible("No consumer group"),
     onSort(sort) {
       needsLags = SORTED_BY_LAGS.includes(sort?.title);
       loading.now();
@@ -87,9 +90,9 @@ function openList(root, route) {
       },
       {
         title: "Oldest",
-        cell: (group) => summaryCell(group, (one) => waitText(one.oldest_age_ms)),
+        cell: (group) => summaryCell(group, (one) => waitText(one.oldest_age_ms, one.is_lower_bound)),
         isNumber: true,
-        width: "85px",
+        width: "100px",
         order: (group) => Math.max(-1, ...lagsOf(group).map((one) => one.oldest_age_ms ?? -1)),
         hint: "The age of the oldest unread record",
       },

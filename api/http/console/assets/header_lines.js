@@ -4,6 +4,7 @@ import { visible, withEdges } from "./elements.js";
 import { fromBase64, textOf, toBase64 } from "./octets.js";
 
 const WITH_COLONS = /^([\w.-]+(?::[\w.-]+)+)(::?) (.*)$/s;
+const BASE64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/;
 const FIRST_SEPARATOR = /^(.*?)(::|[:=])(.*)$/s;
 
 export function lineOf({ name, value }) {
@@ -29,5 +30,9 @@ function parseHeader(line) {
   if (name.trim() === "") throw new Error(`Headers has a line without a name: ${line}`);
   if (!separator) return { name: name.trim(), value: null };
   const text = value.trim();
+  if (separator === "::" && !BASE64.test(text))
+    throw new Error(
+      `Headers has a line in which no base64 follows the two colons. For a text, write one colon: ${line}`,
+    );
   return { name: name.trim(), value: separator === "::" ? text : toBase64(new TextEncoder().encode(text)) };
 }

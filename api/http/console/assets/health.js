@@ -102,11 +102,16 @@ function createFold() {
 export function createVerdict() {
   const root = element("div", { class: "verdict" });
   const fold = createFold();
+  const linksTo = (href) => [...root.querySelectorAll("a")].filter((link) => link.href === href);
 
+  /** A link is made anew, and perhaps in another place, so its successor is found by its address. */
   function showState(state, ...linesAbove) {
-    const focused = root.contains(document.activeElement) && document.activeElement;
+    const focused = root.contains(document.activeElement) ? document.activeElement : null;
+    const index = linksTo(focused?.href).indexOf(focused);
     show(root, linesAbove, verdictOf(state, fold));
-    if (focused?.isConnected) focused.focus({ preventScroll: true });
+    const successors = linksTo(focused?.href);
+    const next = focused?.isConnected ? focused : (successors[index] ?? successors.at(-1));
+    next?.focus({ preventScroll: true });
   }
 
   return { root, showState };

@@ -8,7 +8,7 @@ import { errorNotice, notice } from "./notices.js";
 import { call } from "./request.js";
 
 const REF = /^[\w.-]+:(\d+:\d+|due:\d+|unknown|outbox):[0-9a-f]{16,32}(:[0-9a-f]{16})?$/;
-const UNFINISHED = ["scheduled", "waiting", "running", "delayed", "dying"];
+const MAY_CHANGE = ["scheduled", "waiting", "running", "delayed", "dying", "dead"]; // a dead job is retried or discarded
 
 const unknownState = (error) => [badge("unknown"), " ", error.message];
 const readSchedule = ({ topic_name, id }, signal) =>
@@ -39,7 +39,7 @@ export function createFinder(group, { open, openScheduled }) {
   let deadLetterTopic = "";
   let search = new AbortController();
   let found = null; // what `searchJobs` has returned, with the `states` of its jobs, the searched `queue` and the `id`
-  let followedRef = null; // the reference on display, while its job is unfinished and no request for it is under way
+  let followedRef = null; // the reference on display, while its job may change and no request for it is under way
 
   /** `refresh` runs when the dialog has closed. */
   const detailsButton = (openDialog, refresh) =>
@@ -83,7 +83,7 @@ export function createFinder(group, { open, openScheduled }) {
   }
 
   /** Brings the result up to date. A schedule that has ended may have become a job, which only a new search finds. */
-  async function refreshFound(result, signal, mayHaveChanged = (state) => !["finished", "dead"].includes(state)) {
+  async function refreshFound(result, signal, mayHaveChanged = (state) => state !== "finished") {
     result.isLoading = true;
     const present = await Promise.all(result.schedules.map((schedule) => readAgain(schedule, signal)));
     if (result !== found) return;
@@ -128,7 +128,7 @@ export function createFinder(group, { open, openScheduled }) {
     });
     const shown = await refLine(ref, job, signal);
     if (signal.aborted) return;
-    if (UNFINISHED.includes(job.state)) followedRef = ref;
+    if (MAY_CHANGE.includes(job.state)) followedRef = ref;
     update(outcome, shown);
   }
 

@@ -3,7 +3,7 @@
 import { groupAddress, topicAddress } from "./addresses.js";
 import { sparkline } from "./chart.js";
 import { badge, element } from "./elements.js";
-import { count, duration, rate } from "./format.js";
+import { atLeast, count, duration, rate } from "./format.js";
 import { notice } from "./notices.js";
 
 const TREND_MS = 120_000;
@@ -47,10 +47,20 @@ export function missingGroups({ is_complete }) {
 /** A lag in records. The node sends null instead of a 0 that may be false. */
 export function lagText(lag, isLowerBound) {
   if (lag === null) return "unknown";
-  return isLowerBound ? `≥ ${count(lag)}` : count(lag);
+  return atLeast(count(lag), isLowerBound);
 }
 
-export const waitText = (ms) => (Number.isInteger(ms) && ms < 1000 ? "0 s" : duration(ms ?? null));
+/** A lag in time. It is only a minimum wherever the lag in records is one. */
+export function waitText(ms, isLowerBound) {
+  if (!Number.isInteger(ms)) return duration(null);
+  return atLeast(ms < 1000 ? "0 s" : duration(ms), isLowerBound);
+}
+
+/** Whether more records may wait than the node can tell. */
+export const isInDoubt = (lag, isLowerBound) => lag === null || Boolean(isLowerBound);
+
+/** A topic's or a group's line in a chart of lags. */
+export const seriesOf = (name, one) => ({ name, points: pointsOf(one), isLowerBound: one.is_lower_bound });
 
 /** The mark of a group for which records have waited too long, or false. */
 export function overdueBadge(isStuck, isUnattended) {
@@ -87,9 +97,9 @@ export const LAG_COLUMNS = {
   },
   oldest: {
     title: "Oldest",
-    cell: (one) => waitText(one.oldest_age_ms),
+    cell: (one) => waitText(one.oldest_age_ms, one.is_lower_bound),
     isNumber: true,
-    width: "85px",
+    width: "100px",
     order: (one) => one.oldest_age_ms ?? null,
     hint: "The age of the oldest unread record",
   },

@@ -11,6 +11,7 @@ import { atPresentNode, connection, findNode, nameOf, staleness, watchNodes } fr
 import { closeDialogs } from "./dialog.js";
 import { element, emptyState, isPlainClick, show, visible } from "./elements.js";
 import { health, showHealthIn, watchHealth } from "./health.js";
+import { limitedBy } from "./limited_lists.js";
 import { errorNotice, notice } from "./notices.js";
 import { forgetLogin, learnNodes, login, logIn, logOut } from "./request.js";
 import { repeat } from "./store.js";
@@ -194,6 +195,10 @@ login.subscribe(({ user, refusal, takesTokens }) => {
   learning?.now();
   watchAsUser();
   openPage();
+});
+
+limitedBy.subscribe((operation) => {
+  document.getElementById("limits").hidden = operation === null;
 });
 
 // A page that the browser restores from its history has a login in memory, which the user may have ended since.

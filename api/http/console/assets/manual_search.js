@@ -13,6 +13,7 @@ const SYNONYMS = [
   ["forgot", "lost"],
   ["forgotten", "lost"],
   ["remove", "delete"],
+  ["login", "authentication"],
 ];
 const WORD_LENGTH = 25; // two words of a phrase begin within so many characters
 const BEFORE_MATCH = 30;
@@ -27,7 +28,8 @@ let loading = null;
 
 /** The name of a setting, such as `min.insync.replicas`, is one word. */
 function wordsOf(text) {
-  const words = text.toLowerCase().match(/[\p{L}\p{N}]+(?:[._][\p{L}\p{N}]+)*/gu) ?? [];
+  const joined = text.toLowerCase().replace(/\b(?:log|sign)[ -]in\b/g, "login"); // it is not about a log
+  const words = joined.match(/[\p{L}\p{N}]+(?:[._][\p{L}\p{N}]+)*/gu) ?? [];
   return words.filter((word) => !FILLERS.has(word));
 }
 

@@ -4,6 +4,7 @@ import { element, show } from "./elements.js";
 import { isPassing } from "./request.js";
 
 const SHOWN_MS = 5000;
+const GONE = 410; // no retry can bring it back
 
 /** A read is repeated so long after a passing error. */
 export const RESUME_MS = 3000;
@@ -58,10 +59,7 @@ export async function attempt(root, load) {
     await load();
   } catch (error) {
     if (error.name !== "AbortError")
-      show(
-        root,
-        errorNotice(error, () => attempt(root, load)),
-      );
+      show(root, errorNotice(error, error.status !== GONE && (() => attempt(root, load))));
   } finally {
     clearTimeout(timer);
     waiting.remove();

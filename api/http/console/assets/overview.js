@@ -1,12 +1,14 @@
 // The first page: whether the cluster is healthy, how busy it is, with which topics, and which groups fall behind.
 
-import { HOME, pageAddress, topicAddress } from "./addresses.js";
+import { pageAddress, topicAddress } from "./addresses.js";
 import { createChart, lastHour } from "./chart.js";
+import { connection } from "./connection.js";
 import { element, pageHead, pane, show } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
-import { bytes, count, duration, rate } from "./format.js";
+import { atLeast, bytes, count, duration, rate } from "./format.js";
 import { createTroubles, createVerdict, health } from "./health.js";
 import { isFallingBehind, isOverdue, LAG_COLUMNS, missingGroups } from "./lags.js";
+import { amongVisible } from "./limited_lists.js";
 import { errorNotice, notice } from "./notices.js";
 import { createQueueTable } from "./queue_states.js";
 import { call } from "./request.js";
@@ -28,7 +30,7 @@ export function open(root) {
   const verdict = createVerdict();
   const figures = element("div");
   const troubles = createTroubles();
-  let rates = null;
+  let rateText = rate(null);
 
   function showFigures() {
     const state = health.get();
@@ -78,7 +80,7 @@ export function open(root) {
           alarm(state.under_replicated_partitions_count, "warning"),
           "Partitions with a replica that is offline or behind. Includes internal partitions",
         ],
-        ["Records/s", rate(rates), "Records written per second, not counting internal topics"],
+        ["Records/s", rateText, "Records written per second, not counting internal topics"],
         ...(store
           ? [
               ["Remote storage", bytes(store.size_bytes), `${bytes(store.waiting_bytes)} more wait for their upload`],
@@ -131,7 +133,7 @@ export function open(root) {
   }
 
   const traffic = createTrafficCharts((now) => {
-    rates = now;
+    rateText = now;
     showFigures();
   });
   const lagging = createLaggingGroups();
@@ -176,7 +178,7 @@ function createTrafficCharts(onRate) {
       lastHour(written),
       remark,
     );
-    onRate(written[0].points.at(-1)?.[1]);
+    onRate(atLeast(rate(written[0].points.at(-1)?.[1]), traffic.silentIds().length > 0));
   }
 
   return { root, end: keepLoadedIfAllowed(root, load, RATES_MS).end };
@@ -187,7 +189,7 @@ function createBusiestTopics() {
   const table = createTable({
     label: "Busiest topics",
     identity: ["topic_name"],
-    empty: "No topic has traffic now",
+    empty: () => amongVisible("No topic has traffic now"),
     columns: [
       { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name) }, one.topic_name) },
       {
@@ -227,7 +229,7 @@ function createLaggingGroups() {
   const table = createTable({
     label: "Consumer lag",
     identity: ["consumer_group_id", "topic_name"],
-    empty: "No group has lag",
+    empty: () => amongVisible("No group has lag"),
     columns: [group, { ...topic, isWide: true }, lag, oldest, growth],
   });
 
@@ -292,12 +294,24 @@ function createAddresses() {
     ]);
     show(
       facts,
-      [...kafka, ["HTTP and schema registry", HOME], ["Cluster id", cluster_id]].map(([name, value]) => [
-        element("dt", {}, name),
-        element("dd", { class: "mono" }, value),
-      ]),
+      [...kafka, ["HTTP and schema registry", connection.get().node], ["Cluster id", cluster_id]].map(
+        ([name, value]) => [element("dt", {}, name), element("dd", { class: "mono" }, value)],
+      ),
     );
   }
 
-  return { root, end: keepLoadedIfAllowed(root, load, CLUSTER_MS).end };
+  const loading = keepLoadedIfAllowed(root, load, CLUSTER_MS);
+  let shownNode = connection.get().node;
+  const unsubscribe = connection.subscribe(({ node }) => {
+    if (node === null || node === shownNode || root.hidden) return;
+    shownNode = node;
+    loading.now();
+  });
+
+  function end() {
+    unsubscribe();
+    loading.end();
+  }
+
+  return { root, end };
 }

@@ -32,7 +32,10 @@ export function openQueue(root, route, group) {
   const part = shown ? createSettingsTab(group, route, () => queue) : createJobsTab(group, () => loading.now());
 
   async function load(signal) {
-    queue = await call("getKraftShareGroup", { group }, { signal });
+    queue = await call("getKraftShareGroup", { group }, { signal }).catch((error) => {
+      if (error.status === 404) error.message = `There is no queue “${group}”. Check its name under Queues.`;
+      throw error;
+    });
     show(state, queueBadge(queue));
     show(pause, queue.is_paused ? "Resume" : "Pause").hidden = false;
     pause.classList.toggle("primary", queue.is_paused);

@@ -4,6 +4,7 @@ import { queueAddress } from "./addresses.js";
 import { element, emptyState, pageHead, searchBox, show } from "./elements.js";
 import { keepLoaded } from "./figures.js";
 import { count, counted } from "./format.js";
+import { showIfEmpty } from "./limited_lists.js";
 import { openQueue } from "./queue_page.js";
 import { createQueueTable } from "./queue_states.js";
 import { call } from "./request.js";
@@ -11,6 +12,7 @@ import { debounce } from "./store.js";
 
 export const title = "Queues";
 
+const NONE = "No queue";
 const QUEUES_MS = 6000;
 
 export function open(root, route) {
@@ -26,7 +28,7 @@ function openList(root, route) {
     empty: "No queue matches",
     onOpen: (one) => route.go(queueAddress(one.share_group_id)),
   });
-  const none = emptyState("No queue", [
+  const none = emptyState(NONE, [
     "A queue hands out a topic's records as jobs. Start a worker with ",
     element("code", {}, "kraft work"),
     " or the Python client.",
@@ -39,7 +41,8 @@ function openList(root, route) {
     const rows = queues.filter((one) => one.share_group_id.toLowerCase().includes(wanted));
     route.keep({ search: search.value });
     show(total, wanted ? `${count(rows.length)} of ${count(queues.length)}` : counted(queues.length, "queue"));
-    [table.root.hidden, none.hidden] = [queues.length === 0, queues.length > 0];
+    table.root.hidden = queues.length === 0;
+    showIfEmpty(none, NONE, queues.length === 0);
     table.setRows(rows);
   }
 

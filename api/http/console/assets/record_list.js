@@ -1,6 +1,6 @@
 // The table of records, each in a line. Key and fields are as wide as their contents, and the value has the rest.
 
-import { decode, DECODERS, needsStored } from "./decoders.js";
+import { decode, DECODERS, needsStored, UNSEARCHED } from "./decoders.js";
 import { badge, element, show, withEdges } from "./elements.js";
 import { count, instantOf, time, timeZone } from "./format.js";
 import { fieldsOf, stringOf } from "./json_text.js";
@@ -30,6 +30,7 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
     freshMs: 60_000,
   });
   let records = null;
+  const guessed = { key: null, value: null }; // such a decoder, once Automatic has chosen it for a row
   let table = null;
   let chosen = null; // {partition_id, offset}
   let widths = {};
@@ -86,6 +87,11 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
     if (chosen) table?.chooseRow(chosen);
   }
 
+  /** The name of the decoder with which the list shows keys or values, if a search can't see its text; else null. */
+  function decoderOf(place) {
+    return UNSEARCHED.get(display[place]) ?? (display[place] === "auto" ? guessed[place] : null);
+  }
+
   function partCell(record, place) {
     const draw = (one) => preview(one[place], place);
     return needsStored(record[place], display[place]) ? storedCell(record, draw) : draw(record);
@@ -95,6 +101,8 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
   function preview(part, place) {
     if (part === null) return element("span", { class: "muted" }, "–");
     const { text, octets, label, problem, isMismatch } = decode(part, display[place]);
+    if (label === UNSEARCHED.get("msgpack")) guessed[place] = label;
+    else if (octets?.length > 0) guessed[place] ??= UNSEARCHED.get("hex");
     const mismatch = isMismatch && badge(`not ${DECODERS.find(([name]) => name === display[place])[1]}`, "warning");
     const signs = [mismatch, label && badge(label, problem && !isMismatch ? "warning" : "wide")]
       .filter(Boolean)
@@ -205,7 +213,7 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
     return [...new Set(found.map(([path]) => path))].slice(0, FIELDS_MAX);
   }
 
-  return { root, records: () => records ?? [], fields, clear, append, prepend, choose, redraw };
+  return { root, records: () => records ?? [], fields, decoderOf, clear, append, prepend, choose, redraw };
 }
 
 /** A string without its quotes, and a time in the user's zone. */

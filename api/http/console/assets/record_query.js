@@ -20,6 +20,7 @@ const FILTERS = [
   ["json", "JSON field"],
   ["header", "Header"],
 ];
+const SEARCHED_PLACES = { contains: ["key", "value"], key: ["key"], json: ["value"], header: [] };
 const HINTS = {
   contains: "in key, value or headers",
   key: "the whole key",
@@ -149,6 +150,14 @@ export function createQueryBar(partitions, query, change, signal) {
     root.addEventListener(type, showUnapplied);
   refresh();
   return { root, unapplied, search, refresh };
+}
+
+/** Says if the search looks at a part that the list shows in another form. `decoderOf(place)` names that form, or is null. */
+export function decoderAdvice({ filter, text }, decoderOf) {
+  const places = text === "" ? [] : SEARCHED_PLACES[filter].filter(decoderOf);
+  if (places.length === 0) return null;
+  const forms = places.map((place) => `${place}s as ${decoderOf(place)}`).join(" and ");
+  return `The list shows ${forms}, but a search can't see that. It reads only text, JSON and what has a schema, so it may miss records.`;
 }
 
 /** A column shows a time in the user's zone, but a search reads the record. Returns null for a text without such a time. */

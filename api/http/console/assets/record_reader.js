@@ -100,8 +100,15 @@ function readSome(topic, partition, place, signal) {
 
 /** One record, whole; throws if it is not there. */
 export async function readRecord(topic, partition, offset, signal) {
-  const [record] = (await readSome(topic, partition, { offset, max_records: 1, max_value_bytes: null }, signal))
-    .records;
+  const place = { offset, max_records: 1, max_value_bytes: null };
+  const { records } = await readSome(topic, partition, place, signal).catch((error) => {
+    if (error.status !== 416) throw error;
+    const earliest = error.body.earliest_offset;
+    if (!(offset < earliest)) throw noRecord(partition, offset);
+    const message = `The record at offset ${offset} was deleted by retention or a trim. Partition ${partition} now begins at offset ${earliest}.`;
+    throw new RequestError(410, { message });
+  });
+  const [record] = records;
   if (record?.offset !== offset) throw noRecord(partition, offset);
   return record;
 }

@@ -1,12 +1,13 @@
 // Reads what a query asks for into the list of records, and says how far that is and what the list lacks.
 
+import { connection } from "./connection.js";
 import { element, show, update } from "./elements.js";
 import { count, counted } from "./format.js";
 import { errorNotice, notice } from "./notices.js";
 import { PAGE_RECORDS } from "./record_cursors.js";
 import { sortOf } from "./record_display.js";
 import { openPages } from "./record_pages.js";
-import { viewOf } from "./record_query.js";
+import { decoderAdvice, viewOf } from "./record_query.js";
 import { follow } from "./record_reader.js";
 import { RequestError } from "./request.js";
 
@@ -79,7 +80,7 @@ export function createReading({ topic, query, display, signal }, list, { change,
       await (own.live ? followLive(own, calls) : readPage(own, calls));
     } catch (error) {
       hasFailed = !ending.aborted;
-      if (hasFailed) show(problem, errorNotice(error, run));
+      if (hasFailed) show(problem, errorNotice(error, error.status !== 400 && run)); // the same search stays invalid
       mine.abort(); // Live may have a second request under way
     }
     if (mine !== current || signal.aborted) return;
@@ -129,8 +130,10 @@ export function createReading({ topic, query, display, signal }, list, { change,
     const held = pages?.partitions.filter((one) => one.isHeld) ?? [];
     const hidden = `An open transaction hides the newest records of ${counted(held.length, "partition")} until it ends.`;
     const others = losses.size > LOSSES_SHOWN && `${count(losses.size - LOSSES_SHOWN)} more parts are missing.`;
+    const advice = decoderAdvice(query, list.decoderOf);
     update(
       lacks,
+      advice && element("small", { class: "warning-text" }, advice),
       silent.length > 0 && errorNotice({ message: missing }, start),
       isPartlySorted && element("small", {}, "Only the listed records are sorted. The topic has more."),
       [...[...losses].slice(0, LOSSES_SHOWN), others].filter(Boolean).map((loss) => notice("warning", loss)),
@@ -168,6 +171,8 @@ export function createReading({ topic, query, display, signal }, list, { change,
       calls.onWait(error);
       timer ||= setTimeout(draw, LIVE_DRAW_MS);
     }
+    const unsubscribe = connection.subscribe(() => (timer ||= setTimeout(draw, LIVE_DRAW_MS)));
+    calls.signal.addEventListener("abort", unsubscribe);
     const following = { ...calls, isLive: true, onRecords, onWait, onProgress: null };
     await Promise.all([earlier, follow(pages.source, view.partition, live.positions, following)]);
   }
@@ -185,7 +190,7 @@ export function createReading({ topic, query, display, signal }, list, { change,
     const { live } = reading;
     if (!live.isPaused) drop(live, list.prepend(live.pending.splice(0).reverse(), LIVE_MAX));
     const listed = counted(list.records().length, "record");
-    const state = live.isConnected ? "Following" : "Connecting";
+    const state = live.isConnected && connection.get().node !== null ? "Following" : "Connecting";
     text.textContent = live.isPaused ? `Paused, ${listed}, ${count(live.pending.length)} new` : `${state}, ${listed}`;
     update(pause, live.isPaused ? "Resume" : "Pause");
     showLacks();

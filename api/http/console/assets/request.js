@@ -3,6 +3,7 @@
 import { HOME } from "./addresses.js";
 import { connection, findNode, knowNodes, knownNodes, whenNodeIsLeft } from "./connection.js";
 import { inConsoleWords } from "./error_words.js";
+import { limitedBy, noteLimits } from "./limited_lists.js";
 import { OPERATIONS } from "../operations.js"; // made by the node
 import { createStore } from "./store.js";
 
@@ -45,6 +46,7 @@ export async function call(operation, parameters = {}, { body, signal, isRead, p
   const mayRepeat = isRead ?? methodOf(operation) === "GET";
   const onFailure = (error) => (mayRepeat ? failRead(error) : Promise.reject(error));
   const response = await send(operation, parameters, { body, mayRepeat, signal: ending }).catch(onFailure);
+  noteLimits(operation, response.headers);
   onHeaders?.(response.headers);
   const text = await response.text().catch(onFailure);
   return text ? parse(text) : null;
@@ -264,6 +266,7 @@ function keepLogin(next) {
   if (next.authorization)
     sessionStorage.setItem(LOGIN, JSON.stringify({ user: next.user, authorization: next.authorization }));
   else sessionStorage.removeItem(LOGIN);
+  limitedBy.set(null);
   login.set(next);
 }
 

@@ -7,6 +7,7 @@ import { keepLoaded, tiles } from "./figures.js";
 import { bytes, count, counted, duration, zonedTime } from "./format.js";
 import { taskName, textCell } from "./job_cells.js";
 import { createLazyCells } from "./lazy_cells.js";
+import { showIfEmpty } from "./limited_lists.js";
 import { longName } from "./long_names.js";
 import { announce, notice } from "./notices.js";
 import { call } from "./request.js";
@@ -24,6 +25,7 @@ import { createTable } from "./table.js";
 
 export const title = "Schedules";
 
+const NONE = "No pending schedule";
 const EVERY_MS = 3000;
 const LISTED_MAX = 200;
 const OBSTACLES_SHOWN = 3;
@@ -52,10 +54,7 @@ function openAll(root, route) {
   const problem = element("div");
   const troubles = element("div", { class: "troubles" });
   const total = element("small", { role: "status" });
-  const none = emptyState(
-    "No pending schedule",
-    "A schedule writes a record later: once, at an interval, or by a cron line.",
-  );
+  const none = emptyState(NONE, "A schedule writes a record later: once, at an interval, or by a cron line.");
   const table = createTable({
     label: "Topics with schedules",
     identity: ["topic_name"],
@@ -100,6 +99,7 @@ function openAll(root, route) {
       blocked.map((row) => notice("bad", withCode(`${row.topic_name}: ${row.obstacle}`))),
     );
     table.setRows(data);
+    showIfEmpty(none, NONE, data.length === 0);
     const content = data.length ? table.root : none;
     if (!list.contains(content)) show(list, content); // putting the table in again would take its focus
   }

@@ -7,13 +7,14 @@ import { columns, nameInput, watchEdits } from "./form.js";
 import { indented, isJson } from "./json_text.js";
 import { errorNotice, notice } from "./notices.js";
 import { call } from "./request.js";
+import { typeOfJson } from "./schema_shapes.js";
 
 export const TYPES = new Map([
   ["AVRO", "Avro"],
   ["PROTOBUF", "Protobuf"],
   ["JSON", "JSON Schema"],
 ]);
-const ENDINGS = { avsc: "AVRO", proto: "PROTOBUF", json: "JSON" };
+const ENDINGS = { avsc: "AVRO", proto: "PROTOBUF" };
 
 /** A version's schema as people read it: clients register JSON in one line. */
 export function schemaText({ schema, schemaType }) {
@@ -88,7 +89,8 @@ export async function registerSchema({ subject = "", like = null } = {}) {
   async function readFile() {
     const [chosen] = file.files;
     text.value = await chosen.text();
-    type.value = ENDINGS[chosen.name.split(".").at(-1)] ?? type.value;
+    const ending = chosen.name.split(".").at(-1);
+    type.value = (ending === "json" ? typeOfJson(text.value) : ENDINGS[ending]) ?? type.value;
     file.value = "";
     show(verdict);
   }

@@ -2,6 +2,8 @@
 
 import { isJson } from "./json_text.js";
 
+const AVRO_TYPES = ["record", "enum", "fixed", "map", "int", "long", "float", "double", "bytes"];
+const SHARED_TYPES = ["string", "boolean", "null", "array"];
 const NAMES_SHOWN = 20;
 
 /**
@@ -14,6 +16,15 @@ export function shapeOf({ schema, schemaType = "AVRO" }) {
   const isAvro = schemaType === "AVRO";
   const fieldNames = isAvro ? (parsed.fields ?? []).map(({ name }) => name) : Object.keys(parsed.properties ?? {});
   return { isString: (parsed.type ?? parsed) === "string", fieldNames };
+}
+
+/** The type of a schema in JSON, which may be Avro or JSON Schema. Null if the text fits both or neither. */
+export function typeOfJson(text) {
+  const parsed = isJson(text) ? JSON.parse(text) : null;
+  if (parsed === null) return null;
+  if (typeof parsed === "string" || Array.isArray(parsed) || AVRO_TYPES.includes(parsed.type)) return "AVRO";
+  const isShared = Object.keys(parsed).every((key) => ["type", "items", "logicalType"].includes(key));
+  return isShared && SHARED_TYPES.includes(parsed.type) ? null : "JSON";
 }
 
 /** The fields of the first message, which is the one that nodes write. Those of a `oneof` count as its own. */

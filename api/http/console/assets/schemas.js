@@ -5,6 +5,7 @@ import { element, emptyState, pageHead, searchBox, show, trail } from "./element
 import { keepLoaded } from "./figures.js";
 import { count, counted, time } from "./format.js";
 import { createLazyCells } from "./lazy_cells.js";
+import { showIfEmpty } from "./limited_lists.js";
 import { call } from "./request.js";
 import { registerSchema, TYPES } from "./schema_form.js";
 import { debounce } from "./store.js";
@@ -13,6 +14,7 @@ import { createTable } from "./table.js";
 
 export const title = "Schemas";
 
+const NONE = "There is no schema yet";
 const LOAD_MS = 15_000;
 
 export function open(root, route, signal) {
@@ -70,10 +72,7 @@ function openList(root, route, signal) {
       },
     ],
   });
-  const none = emptyState(
-    "There is no schema yet",
-    `Register one here, or give your producers schema.registry.url=${HOME}`,
-  );
+  const none = emptyState(NONE, `Register one here, or give your producers schema.registry.url=${HOME}`);
   let subjects = null;
 
   function showRows() {
@@ -82,7 +81,8 @@ function openList(root, route, signal) {
     const rows = subjects.filter((subject) => subject.toLowerCase().includes(wanted));
     route.keep({ search: search.value });
     show(total, wanted ? `${count(rows.length)} of ${count(subjects.length)}` : counted(subjects.length, "subject"));
-    [none.hidden, table.root.hidden] = [subjects.length > 0, subjects.length === 0];
+    table.root.hidden = subjects.length === 0;
+    showIfEmpty(none, NONE, subjects.length === 0);
     table.setRows(rows);
   }
 

@@ -106,7 +106,7 @@ export function createNodeSettings(broker_id) {
   });
 }
 
-/** `scopes`: where a value can be set, the nearest last. `isLong`: all other settings are folded away too. */
+/** `scopes`: where a value can be set, the nearest last. `isLong`: the read-only and all other settings are folded away too. */
 function createSettings({ scopes, common, isLong = false, readOnlyReason = null, actions = [], read }) {
   const ending = new AbortController();
   const place = element("div", { class: "settings" }, element("p", { class: "muted" }, "Loading…"));
@@ -115,7 +115,7 @@ function createSettings({ scopes, common, isLong = false, readOnlyReason = null,
   let settings = null;
 
   function sectionOf(one) {
-    if (!one.is_default) return "Changed";
+    if (!one.is_default) return isLong && one.is_read_only ? "Set at the start" : "Changed";
     if (one.has_effect === false) return "No effect";
     return common.includes(one.name) ? "Common" : "Other";
   }
@@ -130,7 +130,7 @@ function createSettings({ scopes, common, isLong = false, readOnlyReason = null,
       sectionOf,
     );
     found.get("Common")?.sort((one, other) => common.indexOf(one.name) - common.indexOf(other.name));
-    const sections = ["Changed", "Common", "Other", "No effect"]
+    const sections = ["Changed", "Common", "Set at the start", "Other", "No effect"]
       .filter((name) => found.has(name))
       .map((name) =>
         element(

@@ -15,6 +15,7 @@ let idsCount = 0;
  * `order` sort by what it returns.
  *
  * `identity` names the fields by which a row is recognized after a refresh. Without it, a changed row is another row.
+ * `empty` is the text of a table without rows, or a function that returns it.
  * `onOpen(row)` runs on a click and on Enter, and `onMove(row)` when the arrow keys choose a row.
  * `sort` is `{title, isDescending}` or null, and `onSort` gets each new one. Returns `{root, setRows, chooseRow(row)}`.
  */
@@ -146,9 +147,17 @@ export function createTable({
     markChosen();
   }
 
+  function emptyText() {
+    return typeof empty === "function" ? empty() : empty;
+  }
+
   function emptyRow() {
     const colspan = heads.filter((head) => head.offsetWidth > 0).length;
-    return element("tr", {}, element("td", { colspan, class: "muted" }, given === null ? "Not known yet" : empty));
+    return element(
+      "tr",
+      {},
+      element("td", { colspan, class: "muted" }, given === null ? "Not known yet" : emptyText()),
+    );
   }
 
   /** Makes these the body's rows, and moves only those that are out of order. The focus of a row that goes stays in the table. */

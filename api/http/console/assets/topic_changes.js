@@ -210,7 +210,11 @@ export function deleteTopic(topic) {
     title: `Delete ${topic}`,
     action: "Delete topic",
     nameToType: topic,
-    fields: element("p", {}, "The topic and all its records are deleted on every node. They cannot be restored."),
+    fields: element(
+      "p",
+      {},
+      "The topic and all its records are deleted on every node. They cannot be restored. Its schemas stay, and a new topic with this name has them too: delete them under Schemas.",
+    ),
     preview: async (read) => ({ plan: await read("getKafkaTopic", { topic }) }),
     changes: ({ topic_id }) => [changeOf("deleteKafkaTopic", { topic, topic_id })],
     async submit({ topic_id }) {

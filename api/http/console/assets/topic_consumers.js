@@ -6,7 +6,8 @@ import { badge, element, show } from "./elements.js";
 import { keepLoaded } from "./figures.js";
 import { count } from "./format.js";
 import { stateBadge } from "./group_page.js";
-import { DEAD_COLUMN, LAG_COLUMNS, missingGroups, pointsOf } from "./lags.js";
+import { DEAD_COLUMN, isInDoubt, isOverdue, LAG_COLUMNS, missingGroups, seriesOf } from "./lags.js";
+import { amongVisible } from "./limited_lists.js";
 import { call, ifDenied } from "./request.js";
 import { createTable } from "./table.js";
 
@@ -19,7 +20,8 @@ const membersOf = (one) => (one.mayBeQueue ? null : (one.workers_count ?? one.me
 
 function stateCell(one) {
   if (one.mayBeQueue) return badge("unknown");
-  return isQueue(one) ? badge(stateOf(one), one.is_paused ? "warning" : "") : stateBadge(one.state);
+  if (isQueue(one)) return badge(stateOf(one), one.is_paused ? "warning" : "");
+  return stateBadge(one.state, { mayBeStuck: isOverdue(one) || isInDoubt(one.lag, one.is_lower_bound) });
 }
 
 export function createConsumersTab({ topic, route }) {
@@ -30,7 +32,7 @@ export function createConsumersTab({ topic, route }) {
   const table = createTable({
     label: "Consumers",
     identity: ["consumer_group_id"],
-    empty: "No group reads this topic, or has committed an offset for it",
+    empty: () => amongVisible("No group reads this topic, or has committed an offset for it"),
     onOpen: (one) => route.go(groupAddress(one.consumer_group_id)),
     columns: [
       group,
@@ -68,7 +70,7 @@ export function createConsumersTab({ topic, route }) {
   async function load(signal) {
     const answer = await call("listKraftConsumerLags", { topic, seconds: 3600 }, { signal });
     const { data, total_count, unanswered } = answer;
-    const series = data.slice(0, COLOURS).map((one) => ({ name: one.consumer_group_id, points: pointsOf(one) }));
+    const series = data.slice(0, COLOURS).map((one) => seriesOf(one.consumer_group_id, one));
     chart.root.hidden = data.length === 0;
     chart.setSeries(
       series.sort((one, other) => (one.name < other.name ? -1 : 1)),

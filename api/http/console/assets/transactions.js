@@ -6,8 +6,9 @@ import { openForm } from "./dialog.js";
 import { badge, choice, element, pageHead, show } from "./elements.js";
 import { keepLoaded, tiles } from "./figures.js";
 import { count, counted, duration, exactDuration } from "./format.js";
+import { amongVisible } from "./limited_lists.js";
 import { notice } from "./notices.js";
-import { call, ifDenied } from "./request.js";
+import { call } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
 
@@ -55,7 +56,7 @@ function openList(root, route) {
   const table = createTable({
     label: "Transactional ids",
     identity: ["transactional_id"],
-    empty: "No transactional id",
+    empty: () => amongVisible("No transactional id"),
     onOpen: (one) => route.go(addressOf(one)),
     columns: [
       { title: "Id", cell: linkTo, order: (one) => one.transactional_id },
@@ -74,6 +75,17 @@ function openList(root, route) {
     ],
   });
   let shownTroubles = "";
+  let denial = null; // a node logs each denial, so the page does not ask again
+
+  async function loadHanging(signal) {
+    const none = { data: [], unanswered: [], total_count: 0 };
+    if (denial !== null) return none;
+    return call("listKraftHangingTransactions", {}, { signal }).catch((error) => {
+      if (error.status !== 403) throw error;
+      denial = error.message;
+      return none;
+    });
+  }
 
   async function load(signal) {
     const [ids, hanging] = await Promise.all([
@@ -82,9 +94,7 @@ function openList(root, route) {
         { state: route.query.get("state"), contains: route.query.get("search") || null },
         { signal },
       ),
-      call("listKraftHangingTransactions", {}, { signal }).catch(
-        ifDenied({ data: [], unanswered: [], total_count: 0 }),
-      ),
+      loadHanging(signal),
     ]);
     show(
       total,
@@ -96,7 +106,7 @@ function openList(root, route) {
   }
 
   function showTroubles({ data, total_count }, unanswered) {
-    const next = JSON.stringify([data, total_count, unanswered]);
+    const next = JSON.stringify([data, total_count, unanswered, denial]);
     if (next === shownTroubles) return; // a button keeps its focus
     shownTroubles = next;
     show(
@@ -104,6 +114,7 @@ function openList(root, route) {
       data.slice(0, HANGING_SHOWN).map((one) => hangingNotice(one, loading.now)),
       total_count > HANGING_SHOWN &&
         notice("bad", `${count(total_count - HANGING_SHOWN)} more: kraft transaction list --hanging`),
+      denial && notice("", `Hanging transactions are not shown: ${denial}.`),
       unanswered.length > 0 && notice("warning", `Some may be missing: ${unanswered.join("; ")}`),
     );
   }

@@ -74,7 +74,20 @@ export function createTrial(operation, document, signal) {
     };
   }
 
+  /** An empty part of the path would name another operation. So would a dot, which curl and browsers drop. */
+  const unusableParts = () => asked.filter((one) => one.in === "path" && !one.input.validity.valid);
+
+  function copiedText() {
+    const [unusable] = unusableParts();
+    if (!unusable) return commandText();
+    unusable.input.reportValidity();
+    throw new Error(`enter a name for ${unusable.name} first`);
+  }
+
+  /** Until the path is complete, the text is only a comment for the shell, because it can be copied by hand too. */
   function commandText() {
+    const missing = unusableParts().map((one) => one.name);
+    if (missing.length > 0) return `# Enter ${missing.join(" and ")} to get the command.`;
     const { address, options } = request();
     const parts = [
       "curl -sS",
@@ -177,7 +190,7 @@ export function createTrial(operation, document, signal) {
     authorityField(signal),
     command,
     obstacle && notice("", `${obstacle} Copy the command, and run it in a shell.`),
-    element("div", { class: "toolbar" }, !obstacle && button, stop, copyButton("Copy command", "Command", commandText)),
+    element("div", { class: "toolbar" }, !obstacle && button, stop, copyButton("Copy command", "Command", copiedText)),
     answer,
   );
   for (const store of [connection, authorityFile]) signal.addEventListener("abort", store.subscribe(showCommand));
@@ -200,7 +213,8 @@ function bodyOf(operation) {
 function inputOf({ name, schema = {}, required, example, in: place }) {
   const hint = schema.default === undefined ? "" : String(schema.default);
   if (schema.type === "boolean") return select({ name }, [["", hint && `default: ${hint}`], "true", "false"], "");
-  if (schema.enum) return select({ name }, [["", hint && `default: ${hint}`], ...schema.enum], "");
+  if (schema.enum)
+    return select({ name, required: place === "path" }, [["", hint && `default: ${hint}`], ...schema.enum], "");
   if (place !== "path") return textInput({ name, required: Boolean(required), placeholder: hint });
   return textInput({
     name,
