@@ -470,6 +470,7 @@ async def test_the_errors_of_a_reset_and_of_a_setting_name_their_controls(tab, n
     await expect(dialog).to_contain_text("holds for the whole cluster: set it for all nodes")
     await expect(dialog.get_by_role("alert")).not_to_contain_text(re.compile("kafka-configs|unit"))
     await button(dialog, "Cancel").click()
+    await tab.get_by_placeholder("Search settings").fill("cleaner.io.max")
     await button(tab, "Change log.cleaner.io.max.bytes.per.second").click()
     await dialog.get_by_label("Value").fill("50MB")
     await expect(dialog).to_contain_text("50000000 (50 MB/s)")

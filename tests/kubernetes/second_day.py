@@ -62,7 +62,7 @@ def repair_only_where_it_is_safe(plane: ControlPlane) -> None:
 
 
 def upgrade_from_an_old_release(plane: ControlPlane) -> None:
-    """The chart and the nodes of 0.16.0 are upgraded while clients write, with the values that Helm has kept."""
+    """The chart and the nodes of 0.17.0 are upgraded while clients write, with the values that Helm has kept."""
     release, sources = Release(plane), plane.folder / OLD_RELEASE
     release.kubelet.images[LAST_IMAGE] = {"PYTHONPATH": str(sources)}
 
@@ -70,7 +70,7 @@ def upgrade_from_an_old_release(plane: ControlPlane) -> None:
         return {row["version"] for row in release.get("brokers/-/versions")["data"]}
 
     release.install(f"image={LAST_IMAGE},{ALLOW_FROM}", chart=sources / "scripts/kubernetes")
-    release.wait(lambda: {"0.16.0"} == versions(), "all nodes are of the old release")
+    release.wait(lambda: {"0.17.0"} == versions(), "all nodes are of the old release")
     release.writers = Writers(release.kubelet)
 
     def identity():

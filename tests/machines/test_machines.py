@@ -13,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.harness.upgrades import LAST_RELEASE, unpack
+from metadata.image import LATEST_METADATA_VERSION
+from tests.faults.harness.upgrades import LAST_METADATA_VERSION, LAST_RELEASE, unpack
 from tests.machines.namespaces import OWN, why_not
 from tests.packaging.wheels import build_wheel
 
@@ -106,7 +107,7 @@ def test_restarts_and_replaced_disks_and_machines_fail_no_request(follow):
     has_its_data = "grep -rqa 'kafka 0' $HOSTS/kafka2/lib/kraft"
     printed = follow(
         commands("Install"),
-        "touch kraft_log-0.17.0-py3-none-any.whl",
+        "touch kraft_log-0.18.0-py3-none-any.whl",
         under_load(
             commands("Rolling upgrade"),
             commands("Replace a disk"),
@@ -136,7 +137,7 @@ def test_one_host_grows_to_three_which_are_replaced_moved_lost_and_recovered(fol
     count = "kraft consume orders --from-beginning | grep -c hello"
     printed = follow(
         commands("Install").replace("kafka1,kafka2,kafka3", "kafka1").replace("kafka1 kafka2 kafka3", "kafka1"),
-        "touch kraft_log-0.17.0-py3-none-any.whl",
+        "touch kraft_log-0.18.0-py3-none-any.whl",
         under_load(
             commands("From one host to three"),
             "while kraft status | grep Keeping; do sleep 0.5; done",
@@ -186,7 +187,9 @@ def test_an_upgrade_from_the_last_release_fails_no_request(follow, tmp_path):
         "kraft doctor",
         timeout_s=560,
     )
-    assert re.search(r"^versions .* metadata version 16 of", printed, re.MULTILINE), "the last release had formed it"
+    if LAST_METADATA_VERSION < LATEST_METADATA_VERSION:
+        finding = rf"^versions .* metadata version {LAST_METADATA_VERSION} of"
+        assert re.search(finding, printed, re.MULTILINE), "the last release had formed it"
     assert "The cluster has the latest metadata version" in printed
     assert "each written and read once" in printed
 

@@ -26,7 +26,7 @@ import msgspec
 
 COMMITS = (
     "12978a2", "36f1a8e", "dac14f40", "5b8633d5", "0d7b48e3", "ef2c725c", "d4471646", "8f8db083", "34e5a997",
-    "e6d42b01", "178bd1e0", "530fae85", "53e51d04", "1ac2775d", "e1497606", "91702e97", "c407f90c",
+    "e6d42b01", "178bd1e0", "530fae85", "53e51d04", "1ac2775d", "e1497606", "91702e97", "c407f90c", "52f9ace9",
 )  # fmt: skip
 """The releases that wrote the formats 1, 2 and so on."""
 ARCHIVE = Path(__file__).with_name("journals.tar.xz")

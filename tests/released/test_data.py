@@ -10,12 +10,14 @@ eleventh adds a partition with an accepted loss, and the position of the scrub. 
 that deletes its finished jobs. The thirteenth has the same as the twelfth. The fourteenth adds settings of Kafka
 4.4, on a topic and on the cluster. The fifteenth has the same as the fourteenth. The sixteenth adds an exported
 folder. The seventeenth adds an outbox, references of jobs, the position of a read, and an exported Parquet folder.
+The eighteenth adds an inbox with parked records, and a queue that remembers how its jobs have ended.
 """
 
 import contextlib
 import json
 import os
 import re
+import sqlite3
 import subprocess
 import sys
 import tarfile
@@ -43,7 +45,7 @@ from tests.waiting import wait_until
 pytestmark = pytest.mark.sampled(1, rest="regression")  # the latest format, so that the fast tests share one cluster
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
-FORMATS = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17)
+FORMATS = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18)
 LAST_FORMAT_IN_CI = pytest.param(FORMATS[-1], marks=pytest.mark.ci)
 NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {
     4: record_batches.Producer(2, 0, 117),
@@ -60,6 +62,7 @@ NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117))
     15: record_batches.Producer(523104002, 0, 117),
     16: record_batches.Producer(897279001, 0, 117),
     17: record_batches.Producer(386964001, 0, 117),
+    18: record_batches.Producer(401255001, 0, 117),
 }
 """Where the last producer of orders-0 stopped, by format."""
 
@@ -483,6 +486,31 @@ def test_an_outbox_sends_its_rows_and_stored_references_and_positions_work(start
     assert run(f"print(*(outbox.state(ref).state for ref in {refs}))") == list(stored["states"].values())
     with kraft_log.Client(address) as kraft:
         assert [record.text for record in kraft.read("events", start=stored["position"])] == stored["events"]
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("number", [*FORMATS[17:-1], LAST_FORMAT_IN_CI])
+def test_an_inbox_continues_with_its_parked_records_and_a_queue_knows_its_outcomes(started, number, monkeypatch):
+    pytest.importorskip("sqlalchemy")
+    released = started(number)
+    stored = released.manifest["inbox"]
+    monkeypatch.chdir(released.data.parent)
+    monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", f"127.0.0.1:{released.http_port}")
+    Path("ledger.py").write_text(stored["module"])
+
+    def run(code: str) -> list[str]:
+        return subprocess.check_output([sys.executable, "-c", f"from ledger import *; {code}"], text=True).split()
+
+    def posted() -> list[int]:
+        with contextlib.closing(sqlite3.connect("ledger.db")) as database:
+            return [n for (n,) in database.execute("SELECT n FROM posted ORDER BY id")]
+
+    run("inbox.drain()")
+    assert posted() == stored["before_the_retry"]
+    run("inbox.retry('failed'); inbox.drain()")
+    assert posted() == stored["after_the_retry"]
+    states = stored["states"]
+    assert run(f"print(*(cards.state(ref).state for ref in {list(states)}))") == list(states.values())
 
 
 @pytest.mark.long

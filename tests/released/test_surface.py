@@ -26,7 +26,7 @@ from tests.clusters import RealCluster
 from wire.messages import ApiKey
 from wire.messages.metadata import MetadataRequest
 
-SURFACE = json.loads(Path(__file__).with_name("surface-17.json").read_text(encoding="utf-8"))
+SURFACE = json.loads(Path(__file__).with_name("surface-18.json").read_text(encoding="utf-8"))
 """What the previous release offered. It includes what all earlier releases offered."""
 
 

@@ -23,9 +23,10 @@ RELEASE_OF_VERSION_5 = "5b8633d5"
 RELEASE_OF_VERSION_12 = "178bd1e0"
 RELEASE_OF_VERSION_14 = "e1497606"
 RELEASE_OF_VERSION_15 = "91702e97"
-LAST_RELEASE = "c407f90c"
-"""0.16.0, the only release whose nodes may run beside nodes of this one."""
-LAST_METADATA_VERSION = 16
+RELEASE_OF_VERSION_16 = "c407f90c"
+LAST_RELEASE = "52f9ace9"
+"""0.17.0, the only release whose nodes may run beside nodes of this one."""
+LAST_METADATA_VERSION = 17
 PROJECT = Path(__file__).resolve().parents[3]
 SNAPSHOT_ENTRIES = 100
 ENTRIES_KEPT = 1000

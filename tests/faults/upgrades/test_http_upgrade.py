@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tests.api.http.harness.logins import basic
 from tests.faults.conftest import Form
 from tests.faults.harness.cluster import Cluster, Node
 from tests.faults.harness.rolling_restarts import ask
@@ -59,3 +60,46 @@ def test_nodes_of_both_releases_forward_requests(form: Form, older: Release, mon
         use_every_node(cluster)
     cluster.kraft("cluster", "upgrade")
     use_every_node(cluster)
+
+
+@pytest.mark.regression
+@pytest.mark.suite("upgrades")
+def test_s38_a_new_node_among_older_ones_waives_the_login_only_for_anonymous(
+    form: Form, older: Release, monkeypatch: pytest.MonkeyPatch
+):
+    with monkeypatch.context() as of_older:
+        of_older.setenv("PYTHONPATH", older.path)
+        cluster = form(2, "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "super.users=User:admin")
+    old, new = cluster.nodes.values()
+    ask(old, "POST", "/users", {"user_name": "admin", "password": "admin"}, status=(201,))
+    for node in old, new:
+        node.headers = basic("admin")
+    monkeypatch.setenv("KRAFT_PASSWORD", "admin")
+    cluster.login = ("--user", "admin")
+    replicas = [{"partition_id": 0, "broker_ids": [old.node_id]}]
+    ask(old, "POST", "/topics", {"topic_name": TOPIC, "replicas_assignments": replicas}, status=(201,))
+    cluster.kraft("acl", "enforce", "on")
+    cluster.kraft("acl", "grant", "*", "all", TOPIC, "-g", "*", "--transactional-id", "*")
+    new.kill()
+    new.start()
+    cluster.wait_ready()
+
+    offsets = {"offsets": [{"topic_name": TOPIC, "partition_id": 0, "offset": 0}]}
+    requests = [
+        ("POST", f"/topics/{TOPIC}/partitions/0/records", {"value": None}),
+        ("GET", f"/topics/{TOPIC}/partitions/0/records?max_records=1"),
+        *(("POST", f"/consumer-groups/g{number}/offsets:commit", offsets) for number in range(6)),
+        ("GET", "/transactions"),
+    ]
+    new.headers = {}
+    for request in requests:
+        ask(new, *request, status=(401,))
+    cluster.kraft("acl", "grant", "ANONYMOUS", "all", TOPIC, "-g", "*", "--transactional-id", "*")
+    wait_until(lambda: len(ask(old, "GET", "/acls")["data"]) == 6, "the older node has the ACLs")
+    new.headers = basic("admin")
+    wait_until(lambda: len(ask(new, "GET", "/acls")["data"]) == 6, "the new node has the ACLs")
+    new.headers = {}
+    for request in requests:
+        wait_until(lambda request=request: serves(new, *request), str(request))
+    coordinators = {ask(old, "GET", f"/consumer-groups/g{number}")["coordinator"]["related"] for number in range(6)}
+    assert len(coordinators) == 2, "some requests were forwarded to the older node"

@@ -123,7 +123,7 @@ def test_a_cluster_of_the_last_release_that_never_completed_an_upgrade_is_upgrad
         node.environment = {"PYTHONPATH": last}
         node.start()
     cluster.wait_ready()
-    assert version_at(cluster[1]) == 15
+    assert version_at(cluster[1]) == 16
     for node in cluster.nodes.values():
         node.kill()
         node.environment = {}

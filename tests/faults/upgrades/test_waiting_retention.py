@@ -8,7 +8,13 @@ import pytest
 from tests.faults.conftest import Form
 from tests.faults.harness.cluster import Node
 from tests.faults.harness.rolling_restarts import ask
-from tests.faults.harness.upgrades import RELEASE_OF_VERSION_14, RELEASE_OF_VERSION_15, Release, unpack
+from tests.faults.harness.upgrades import (
+    RELEASE_OF_VERSION_14,
+    RELEASE_OF_VERSION_15,
+    RELEASE_OF_VERSION_16,
+    Release,
+    unpack,
+)
 from tests.waiting import wait_until
 
 TOPICS = ("jobs", "limited", "plain")
@@ -46,12 +52,14 @@ def test_the_raise_of_the_version_and_a_rollback_keep_all_records(
         ask(node, "GET", "/topics/jobs/retention-preview?retention_ms=1")
         assert starts() == [0, 0, 0]
 
-    second, last = {"PYTHONPATH": unpack(RELEASE_OF_VERSION_15, tmp_path / "second")}, {"PYTHONPATH": older.path}
-    for environment, version in ((second, 14), (last, 15), ({}, 16), (last, 16), ({}, 16)):
+    second = {"PYTHONPATH": unpack(RELEASE_OF_VERSION_15, tmp_path / "second")}
+    third = {"PYTHONPATH": unpack(RELEASE_OF_VERSION_16, tmp_path / "third")}
+    last = {"PYTHONPATH": older.path}
+    for environment, version in ((second, 14), (third, 15), (last, 16), ({}, 16), (last, 16), ({}, 16)):
         for node in nodes:
             restart(node, environment)
             assert ask(node, "GET", "/metadata-version")["version"] == version
 
     ask(nodes[0], "PUT", "/broker-configs/log.retention.ms", {"value": "1"}, status=(204,))
     wait_until(lambda: "queue forgotten keeps records of topic jobs" in cluster.kraft("status"), "the notice")
-    wait_until(lambda: starts() == [0, 0, 15], "only the topic without a queue has expired")
+    wait_until(lambda: starts() == [0, 0, 18], "only the topic without a queue has expired")

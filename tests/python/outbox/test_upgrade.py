@@ -1,4 +1,4 @@
-"""The last release's tables, writers and relays work beside the present ones, before and after the upgrade (P8)."""
+"""The first outbox's tables, writers and relays work beside the present ones, before and after the upgrade (P8)."""
 
 import os
 import subprocess
@@ -10,7 +10,7 @@ import sqlalchemy as sa
 
 from kraft_log.outbox import Outbox, add_tables, tables_sql
 from kraft_log.tasks import Queue
-from tests.faults.harness.upgrades import LAST_RELEASE, unpack
+from tests.faults.harness.upgrades import RELEASE_OF_VERSION_16, unpack
 from tests.python.harness.both_clients import values
 from tests.python.outbox.relays import AFTER_SEND, BEFORE_SEND, crash, end_claim, failures, relaying, send
 from tests.waiting import wait_until
@@ -62,7 +62,7 @@ for line in sys.stdin:
 
 @pytest.fixture(scope="module")
 def sources(tmp_path_factory):
-    return unpack(LAST_RELEASE, tmp_path_factory.mktemp("release"))
+    return unpack(RELEASE_OF_VERSION_16, tmp_path_factory.mktemp("release"))
 
 
 @pytest.fixture
@@ -72,7 +72,7 @@ def command(engine, kraft_cluster, topic):
 
 @pytest.fixture
 def former(sources, command):
-    """Evaluates an expression in a process of the last release."""
+    """Evaluates an expression in a process of the first release with an outbox."""
     environment = os.environ | {"PYTHONPATH": sources}
     with subprocess.Popen(
         command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
