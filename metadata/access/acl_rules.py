@@ -49,7 +49,7 @@ class AclRules:
     """Checks rights against one `AclSet`, and caches the decisions. Create a new instance when the ACLs change."""
 
     def __init__(self, acls: AclSet, *, allow_if_no_acl: bool = False, must_be_named: bool = False) -> None:
-        """With `must_be_named`, only an ACL that names the principal allows anything. A deny for `*` still holds."""
+        """With `must_be_named`, only an ACL that names the principal allows, but a deny for `*` still holds (S38)."""
         self.acls = acls
         self._allow_if_no_acl = allow_if_no_acl and not must_be_named
         self._must_be_named = must_be_named

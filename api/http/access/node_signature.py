@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 PLAIN: Final = "1"
 MUST_BE_NAMED: Final = "2"
-"""The kind of claim about an anonymous client that has to log in at the sender, whatever the receiver would ask."""
+"""The kind of claim about an anonymous client that has to log in at the sender, whatever the receiver asks (S38)."""
 ACCESS_WAIT_S: Final = 1.0
 """How long the receiver waits for changes of users and ACLs that the sender has applied already."""
 WINDOW_SIZE: Final = 4096

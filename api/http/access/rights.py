@@ -58,7 +58,7 @@ class Rights:
 
     @property
     def must_be_named(self) -> bool:
-        """Whether the client is anonymous although it has to log in, so that an ACL for `*` allows it nothing."""
+        """Whether the client is anonymous although it has to log in, so that an ACL for `*` allows it nothing (S38)."""
         return self._login.must_be_named
 
     @property
