@@ -99,7 +99,7 @@ def place_order(new: NewOrder) -> dict[str, int]:
 @app.get("/orders/{order_id}")
 def follow_order(order_id: int) -> dict[str, object]:
     status = outbox.state(job_ref_of(order_id))
-    return {"state": status.state, "is_cancelled": status.is_cancelled, "error": status.error}
+    return {"state": status.state, "error": status.error}
 
 
 @app.delete("/orders/{order_id}")

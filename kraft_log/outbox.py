@@ -67,7 +67,7 @@ _STATES: Final[dict[Fate, JobStatus]] = {
     "blocked": JobStatus("waiting", 0, note="it waits in the outbox, behind a failed row of its key"),
     "refused": JobStatus("waiting", 0, note="the cluster has refused its row, which waits for Outbox.retry"),
     "in_doubt": JobStatus("unknown", note="its row in the outbox is in doubt"),
-    "removed": JobStatus("finished", is_cancelled=True),
+    "removed": JobStatus("cancelled", is_cancelled=True),
     "dropped": JobStatus("discarded", note="the cluster has refused its row, which was then dropped"),
     "eager": JobStatus("finished"),
     "missing": JobStatus(

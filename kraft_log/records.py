@@ -208,19 +208,24 @@ class Job(Record, gc=False, kw_only=True):
 class JobStatus(Struct, frozen=True):
     """What the cluster knows about the job that a reference names."""
 
-    state: Literal["scheduled", "waiting", "running", "delayed", "dead", "finished", "discarded", "gone", "unknown"]
+    state: Literal[
+        "scheduled", "waiting", "running", "delayed", "dead", "finished", "cancelled", "discarded", "gone", "unknown"
+    ]
     """A `scheduled` job is not due yet, and a `delayed` job waits for its retry.
 
-    A `finished` job has succeeded, unless it `is_cancelled`. A `discarded` job has ended without success, and has no
-    dead letter that waits. A `gone` job has left no record, as after its retention. For `discarded`, `gone` and
-    `unknown`, `note` says why.
+    A `finished` job has succeeded, and a `cancelled` job was ended by a cancel of its reference. A `discarded` job has
+    ended without success, and has no dead letter that waits. A `gone` job has left no record, as after its retention.
+    For `discarded`, `gone` and `unknown`, `note` says why.
     """
     delivery_count: int | None = None
     """How often an unfinished or dead job has been delivered."""
     error: str | None = None
     """The last error of an unfinished or dead job, if the client may read the queue's dead letters."""
     is_cancelled: bool = False
-    """Whether the job was cancelled. A partition remembers that for its last 200 cancelled jobs that have ended."""
+    """Whether the job is `cancelled`, or is still `running` although it was asked to end.
+
+    A partition remembers its last 200 cancelled jobs that have ended.
+    """
     note: str | None = None
     """What the job waits for besides a free worker, or what its state means."""
 

@@ -16,6 +16,7 @@ from cli.terminal.partial_results import check_complete
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, age, print_rows
 from kraft_log.api_types import FetchedData, JobData, JobList, JobStateData
+from kraft_log.core.queues.job_refs import shown_state
 from kraft_log.core.queues.ref_texts import parse_ref
 from kraft_log.core.tasks.task_names import task_name_of
 
@@ -32,11 +33,15 @@ class _Job(JobData):
     """The name of the job's task, be it Kraft's or Celery's."""
 
 
+def state_text(job: JobData | JobStateData) -> str:
+    return shown_state(job["state"], is_cancelled=job["is_cancelled"])
+
+
 _REF_COLUMNS: Final[Columns[JobStateData]] = (
     Column("TOPIC", lambda job: job["topic_name"]),
     Column("PARTITION", lambda job: job["partition_id"]),
     Column("OFFSET", lambda job: job["offset"]),
-    Column("STATE", lambda job: job["state"]),
+    Column("STATE", state_text),
     Column("DELIVERIES", lambda job: job["delivery_count"]),
     Column("REASON", lambda job: job["reason"]),
     Column("NOTE", lambda job: job["note"]),
@@ -158,7 +163,7 @@ def _columns(rows: list[_Job], limit: int) -> Columns[_Job]:
         Column("OFFSET", lambda job: job["offset"]),
         Column("TASK", lambda job: job["task"]),
         Column("KEY", lambda job: content_text(job["key"])),
-        Column("STATE", lambda job: job["state"]),
+        Column("STATE", state_text),
         Column("DELIVERIES", lambda job: None if (used := job["delivery_count"]) is None else f"{used} of {limit}"),
         Column("RUNS-FOR", lambda job: age(job["running_ms"])),
         Column("NEXT-TRY", lambda job: None if job["next_try_ms"] is None else f"in {age(job['next_try_ms'])}"),

@@ -96,7 +96,7 @@ async def test_a_referenced_job_is_shown_and_cancelled_without_a_dead_letter(tab
     await expect(dialog).to_contain_text("leaves no dead letter")
     await expect(dialog).not_to_contain_text("becomes a dead letter")
     await button(dialog, "Cancel it").click()
-    await finds(tab, ref, "finished it was cancelled")
+    await finds(tab, ref, "cancelled it was cancelled")
     described = ask(node, "GET", "/share-groups/referenced")
     assert (described["lag"], described["cancelled_count"], described["dead_count"]) == (1, 1, 0)
 
@@ -157,7 +157,7 @@ async def test_a_scheduled_job_shows_its_time_and_is_run_or_cancelled_by_its_ref
     await button(dialog, "Cancel the job…").click()
     await expect(dialog).to_contain_text("leaves no dead letter")
     await button(dialog, "Cancel it").click()
-    await expect(tab.get_by_role("status", name="Found jobs")).to_contain_text("finished it was cancelled")
+    await expect(tab.get_by_role("status", name="Found jobs")).to_contain_text("cancelled it was cancelled")
 
 
 async def test_a_unique_job_that_is_found_by_its_offset_and_cancelled_can_be_enqueued_again(tab, node, task):

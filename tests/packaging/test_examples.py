@@ -305,8 +305,8 @@ with TestClient(app) as browser:
             assert "the printer is off" in wait_for(failed := order("failed", 0), "delayed")["error"]
             assert cancel(failed) == "cancelled"
             switch.unlink()
-            assert not wait_for(order("alice", 0), "finished")["is_cancelled"]
-            assert wait_for(running, "finished")["is_cancelled"]
+            wait_for(order("alice", 0), "finished")
+            wait_for(running, "cancelled")
         finally:
             worker.terminate()
 """

@@ -26,7 +26,7 @@ from api.http.shares.partition_calls import at_queue_coordinator
 from api.http.shares.record_refs import ref_at
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import NOT_STARTED, SharedPartition
-from broker.shares.admin.job_reports import position_in_list
+from broker.shares.admin.job_reports import is_cancelled, position_in_list
 from broker.shares.calls import OPEN_WAIT_S, FindJob, JobListing, JobReport, ListJobs
 from broker.steps import sort
 from metadata.access.acls import Operation, ResourceType
@@ -62,10 +62,12 @@ class JobData(Answer):
     ]
     """A `dying` job waits for its dead letter to be written.
 
-    `dead` and the later states occur only for a given `offset`. A `finished` job has succeeded or was cancelled, and a
-    `discarded` job has ended without success. `ended` means that the queue does not know how the job has ended.
-    `gone` means that the log has no job at this offset, and `unwritten` not yet.
+    `dead` and the later states occur only for a given `offset`. A `finished` job has succeeded, unless it
+    `is_cancelled`. A `discarded` job has ended without success. `ended` means that the queue does not know how the job
+    has ended. `gone` means that the log has no job at this offset, and `unwritten` not yet.
     """
+    is_cancelled: bool
+    """Whether the job was cancelled by its reference."""
     delivery_count: int | None
     """How often the job has been delivered so far, or null if that is no longer known."""
     running_ms: int | None
@@ -139,6 +141,7 @@ async def get_jobs(received: GroupRequest, query: JobQuery) -> ListReply[JobList
             partition_id=job.partition.partition,
             offset=job.offset,
             state="ended" if job.state == "unknown" else job.state,
+            is_cancelled=is_cancelled(job),
             delivery_count=job.delivery_count,
             running_ms=job.running_ms,
             next_try_ms=job.next_try_ms,

@@ -24,6 +24,7 @@ _STATES: Final[dict[RecordState, JobState]] = {
 _RANKS: Final = {state: rank for rank, state in enumerate(get_args(JobState))}
 ACCEPTED_NOTE: Final = "it was accepted"
 CANCELLED_NOTE: Final = "it was cancelled"
+_CANCEL_REQUESTED_NOTE: Final = "it is cancelled, and gets no further delivery"
 _ENDINGS: Final[dict[Ending | None, tuple[JobState, str]]] = {
     None: ("finished", ACCEPTED_NOTE),
     Ending.UNKNOWN: ("unknown", "it is older than the queue, or than the failures and cancels that it remembers"),
@@ -36,6 +37,11 @@ _ENDINGS: Final[dict[Ending | None, tuple[JobState, str]]] = {
     Ending.EXPIRED: ("discarded", "its record was missing or damaged when the queue needed it"),
 }
 """The state and the note for each ending. None is a success."""
+
+
+def is_cancelled(job: JobReport) -> bool:
+    """Return whether the job was cancelled by its reference. Leaders say that in the note, so these notes must stay."""
+    return job.note in (CANCELLED_NOTE, _CANCEL_REQUESTED_NOTE)
 
 
 def position_in_list(job: JobReport) -> tuple[object, ...]:
@@ -130,7 +136,7 @@ def _report(queue: Queue, run: OffsetRun, offset: int, now_ms: float) -> JobRepo
     elif is_waiting:
         note = _obstacle(queue, offset)
     elif offset in queue.core.cancels.requested:
-        note = "it is cancelled, and gets no further delivery"
+        note = _CANCEL_REQUESTED_NOTE
     return JobReport(
         queue.partition,
         offset,

@@ -41,7 +41,7 @@ def test_a_job_is_followed_and_cancelled_before_and_after_the_relay(outbox, queu
     queue.drain()
     assert calls == ["kept"]
     states = [outbox.state(ref) for ref in (early, late, delayed, kept)]
-    assert [(one.state, one.is_cancelled) for one in states] == [*3 * [("finished", True)], ("finished", False)]
+    assert [(one.state, one.is_cancelled) for one in states] == [*3 * [("cancelled", True)], ("finished", False)]
     with pytest.raises(ValueError, match="only that outbox"):
         queue.state(kept)
 

@@ -33,7 +33,7 @@ async def test_a_cancelled_job_never_runs_although_its_queue_had_no_worker(name)
     assert [await queue.acancel(ref) for ref in refs] == ["cancelled"] * 3
     queue.drain()
     assert ran == ["kept"]
-    assert await queue.astate(refs[0]) == JobStatus("finished", is_cancelled=True, note="it was cancelled")
+    assert await queue.astate(refs[0]) == JobStatus("cancelled", is_cancelled=True, note="it was cancelled")
     dead = queue.state(kept)
     assert (dead.state, dead.delivery_count, dead.error, queue.cancel(kept)) == ("dead", 1, "no address", "dead")
 
@@ -75,7 +75,7 @@ def test_a_cancel_ends_a_running_async_task_and_sets_the_flag_of_a_blocking_one(
     try:
         wait_until(lambda: len(events) == 2)
         assert [queue.cancel(ref) for ref in refs] == ["requested"] * 2
-        wait_until(lambda: all(queue.state(ref).state == "finished" for ref in refs))
+        wait_until(lambda: all(queue.state(ref).state == "cancelled" for ref in refs))
     finally:
         stop.set()
         worker.join(60)

@@ -8,7 +8,9 @@ import { hex } from "./octets.js";
 
 const KINDS = { running: "good", delayed: "warning", dying: "bad", dead: "bad", discarded: "bad" };
 
-export const jobBadge = (state) => badge(state, KINDS[state]);
+/** The routes call a cancelled job `finished`, and set `is_cancelled`. */
+export const jobBadge = ({ state, is_cancelled }) =>
+  badge(is_cancelled && state === "finished" ? "cancelled" : state, KINDS[state]);
 export const jobName = (topic, partition, offset) => `${topic}-${partition} at ${offset}`;
 /** A link to the record of a job. */
 export const jobLink = (topic, partition, offset) =>
@@ -90,9 +92,9 @@ export function jobState({ jobs: [job], deliveries_max }) {
     job.reason,
     job.note ?? (job.state === "waiting" && "it waits for a free worker"),
   ];
-  return [jobBadge(job.state), " ", facts.filter(Boolean).join(" · ")];
+  return [jobBadge(job), " ", facts.filter(Boolean).join(" · ")];
 }
 
 export const scheduleLink = ({ topic_name, id }) =>
   element("a", { href: pageAddress("schedules", { topic: topic_name, id }) }, topic_name);
-export const scheduleState = ({ due }) => [jobBadge("scheduled"), ` for ${zonedTime(Date.parse(due))}`];
+export const scheduleState = ({ due }) => [badge("scheduled"), ` for ${zonedTime(Date.parse(due))}`];

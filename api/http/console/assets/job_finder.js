@@ -142,7 +142,7 @@ export function createFinder(group, { open, openScheduled }) {
     const id = ref.split(":")[3];
     const schedule = job.state === "scheduled" && (await readAgain({ topic_name: job.topic_name, id }, signal));
     if (schedule) return scheduleLine(schedule, ref, refresh);
-    return line(job.topic_name, " ", jobBadge(job.state), " ", job.note);
+    return line(job.topic_name, " ", jobBadge(job), " ", job.note);
   }
 
   async function find(signal) {

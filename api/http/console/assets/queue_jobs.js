@@ -71,7 +71,7 @@ export function createJobs(group, onChange) {
       cardColumn("Job", "job", (job) => jobLink(job.topic_name, job.partition_id, job.offset), { width: "15%" }),
       cardColumn("Key", "key", (job) => recordCell(job, "key"), { width: "9%", isWide: true }),
       cardColumn("Payload", "payload", (job) => recordCell(job, "value")),
-      cardColumn("State", "state", (job) => [jobBadge(job.state), " ", waitText(job)], {
+      cardColumn("State", "state", (job) => [jobBadge(job), " ", waitText(job)], {
         order: (job) => job.state,
         width: "210px",
       }),

@@ -1,6 +1,7 @@
 """A job's reference shows its state and cancels it, wherever the job is (Q2). Waiting retries stop no other job."""
 
 import datetime as dt
+import json
 import time
 
 import pytest
@@ -167,10 +168,12 @@ async def test_q2_cancels_ahead_of_a_paused_queue_are_bounded_and_outlast_its_le
     assert "when the queue reaches it" in (await run_command(nodes, capfd, "group", "cancel", queue.name, "-o", 2))[1]
     assert "409: the job can't be cancelled: its partition has 2 cancelled jobs" in await cancel(queue, refs[3])
     await hand_over(queue, capfd)
-    assert (
-        "finished it was cancelled"
-        in (await run_command(nodes, capfd, "group", "jobs", queue.name, "--ref", refs[1]))[1]
-    )
+    for choice in ("--ref", refs[1]), ("-o", 1):
+        command = ("group", "jobs", queue.name, *choice)
+        assert "cancelled it was cancelled" in (await run_command(nodes, capfd, *command))[1]
+        shown = json.loads((await run_command(nodes, capfd, *command, "--format", "json"))[1])
+        assert [(job["state"], job["is_cancelled"]) for job in shown] == [("finished", True)]
+    assert "is cancelled, so it can't" in (await run_command(nodes, capfd, "group", "cancel", queue.name, "-o", 1))[1]
     await queue.configure(share_paused="false")
     assert values(await queue.acquire(**WAIT)) == ["a", "d"]
     await queue.described(dead_count=1, cancelled_count=1)
