@@ -1,4 +1,4 @@
-"""Treats a worker's job as Django treats a request. Only a process that uses Django imports this module.
+"""Treats a job or an inbox's record as Django treats a request. Only a process that uses Django imports this module.
 
 Otherwise every job would fail after a restart of the database, and would inherit the language of an earlier job. This
 must never happen around a direct call, in eager mode or in `drain`, where it could close the caller's transaction.
@@ -8,17 +8,30 @@ import inspect
 from collections.abc import Awaitable, Callable
 
 from asgiref.sync import ThreadSensitiveContext, sync_to_async
-from django.db import close_old_connections, connections, reset_queries
+from django.db import connections, reset_queries
 from django.utils import timezone, translation
 
 from kraft_log.records import Job
 
 
-def call_as_request(handler: Callable[[Job], object], job: Job) -> object:
-    """Call the handler as under WSGI. Return its result, or a coroutine with the rest of an async task."""
+def reset_request_state(*, keeps_queries: bool = False) -> None:
+    """Give the present context the default language and time zone, and forget the queries that DEBUG has kept."""
     translation.deactivate()
     timezone.deactivate()
-    reset_queries()
+    if not keeps_queries:
+        reset_queries()
+
+
+def close_old_connections(kept: object = None) -> None:
+    """Close the thread's connections that are broken or too old, so that their next use connects again."""
+    for connection in connections.all(initialized_only=True):
+        if connection is not kept:
+            connection.close_if_unusable_or_obsolete()
+
+
+def call_as_request(handler: Callable[[Job], object], job: Job) -> object:
+    """Call the handler as under WSGI. Return its result, or a coroutine with the rest of an async task."""
+    reset_request_state()
     close_old_connections()
     try:
         result = handler(job)
@@ -32,8 +45,7 @@ async def await_as_request(handler: Callable[[Job], Awaitable[object]], job: Job
 
     In a thread that all jobs share, the end of one job would close the cursor over which another job iterates.
     """
-    translation.deactivate()
-    timezone.deactivate()
+    reset_request_state(keeps_queries=True)  # its thread is new, and has none
     async with ThreadSensitiveContext():
         try:
             return await handler(job)

@@ -25,17 +25,17 @@ from kraft_log.client import Client
 from kraft_log.core import vitals
 from kraft_log.core.access import redirection
 from kraft_log.core.databases import tables
-from kraft_log.core.databases.access import call_as_main, database_of, link_of, with_blocking
+from kraft_log.core.databases.access import call_as_main, database_of, link_of, split_sessionmaker, with_blocking
 from kraft_log.core.databases.database import in_thread
 from kraft_log.core.databases.dialects import check_dialect
 from kraft_log.core.databases.own_connection import OwnConnection
 from kraft_log.core.databases.places import Place
-from kraft_log.core.inbox.attempts import Attempts, Failure, Work
+from kraft_log.core.inbox.attempts import Attempts
 from kraft_log.core.inbox.handlers import Handler
 from kraft_log.core.inbox.runner import Plan, Runner, why_stopped
+from kraft_log.core.inbox.series import Work
 from kraft_log.core.inbox.store import Store
 from kraft_log.core.inbox.tables import POSITIONS, TABLES
-from kraft_log.core.inbox.transactions import split_sessionmaker
 from kraft_log.core.queues.handlers import enable_log
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.blocking_runtime import run
@@ -96,12 +96,12 @@ class Inbox:
         if isinstance(retry_delays_s, str) or not hasattr(retry_delays_s, "__iter__"):
             raise TypeError(f"retry_delays_s must be a list such as [1, 10, 60], not {retry_delays_s!r}")
         delays_s = [_checked_seconds("retry_delays_s", delay, least=0) for delay in retry_delays_s]
-        engine, self._sessionmaker = split_sessionmaker(database)
+        engine, sessionmaker = split_sessionmaker(database)
         self._database = database_of(engine)
         self._place = Place(self._database, POSITIONS.name)
         self._handlers: dict[str, Handler] = {}
         limit_s = _checked_seconds("time_limit_s", time_limit_s, least=0.01)
-        self._plan = Plan(name, self._handlers, delays_s, limit_s, max_parked)
+        self._plan = Plan(name, self._handlers, sessionmaker, delays_s, limit_s, max_parked)
         self._given_client = client
 
     def __repr__(self) -> str:
@@ -114,13 +114,14 @@ class Inbox:
         record's value as `record.json(model)` returns it. With `Order | None`, a tombstone is None. With the model
         `Record`, the event is the record itself. If the handler has a third parameter, that gets the record too.
 
-        With `many`, it gets a list of up to 500 events of one partition, and a list of their records.
+        Each call has its own transaction. With `many`, a call gets a list of up to 500 events of one partition, and a
+        list of their records, which is much faster.
         """
         if not topic or not isinstance(topic, str):
             raise TypeError(f"on needs the name of a topic, as in @inbox.on('orders', Order), not {topic!r}")
 
         def register(function: F) -> F:
-            handler = Handler(function, model, self._sessionmaker, takes_list=many, is_async=self._database.is_async)
+            handler = Handler(function, model, takes_list=many, is_async=self._database.is_async)
             if topic in self._handlers:
                 raise ValueError(
                     f"the inbox {self._plan.name} has a handler for {topic} already: give one handler a union of events"
@@ -169,15 +170,17 @@ class Inbox:
     ) -> None:
         """Give a topic's handler one event and commit, without a cluster and without the inbox's tables. For tests.
 
-        The arguments are converted as in `Client.send`, and then decoded as usual. The handler's exception is raised.
+        The arguments are converted as in `Client.send`, and then decoded as usual. The handler's exception is raised,
+        and so is that of a function after the commit.
         """
         if (handler := self._handlers.get(topic)) is None:
             raise LookupError(f"the inbox {self._plan.name} has no handler for {topic!r}")
         record = Record(topic, key=to_bytes(key), value=to_bytes(value), all_headers=tuple(to_headers(headers)))
-        with contextlib.closing(Attempts(self._database, self._plan.name, self._plan.time_limit_s)) as attempts:
-            outcome = attempts.run(Work(handler, [record], lambda _: None, lambda *_: None))
-        if isinstance(outcome, Failure):
-            raise outcome.error
+        plan = self._plan
+        with contextlib.closing(Attempts(self._database, plan.sessionmaker, plan.name, plan.time_limit_s)) as attempts:
+            failure = attempts.run(Work(handler, [record], lambda *_: None, lambda _: None))
+        if failure is not None:
+            raise failure.error
 
     async def ahandle(
         self, topic: str, value: object, *, key: object = None, headers: Mapping[str, object] | None = None

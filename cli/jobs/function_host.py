@@ -26,6 +26,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 import traceback
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
@@ -62,6 +63,7 @@ READ_BYTES: Final = 2**16
 STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 WAKE_S: Final = 1.0
 """How often the main thread wakes, because only then does it handle a signal that another thread has received."""
+PULSE_S: Final = 0.5
 LEFTOVERS_S: Final = 0.05
 """How often a coroutine that has ended past its time limit checks whether what it may have started has ended too."""
 
@@ -161,6 +163,12 @@ class Vitals(Message):
     report: vitals.Report
 
 
+class Pulse(Message):
+    """The threads of an inbox's process can run, so one of them watches the handler's time limit."""
+
+    time_limit_s: float
+
+
 class InboxResult(Message):
     content: bytes
     """What the method of the `InboxCall` has returned, as MessagePack."""
@@ -171,7 +179,7 @@ class Signalled(Message):
 
 
 _AnyMessage = StartJob | InterruptJob | ReportFailure | Stopping | Ready | Unusable | JobEnded | Vitals | Signalled
-_decode: Final = msgspec.msgpack.Decoder(_AnyMessage | InboxResult).decode
+_decode: Final = msgspec.msgpack.Decoder(_AnyMessage | Pulse | InboxResult).decode
 
 
 def host_command(name: str, descriptor: int, options: HostOptions) -> list[str]:
@@ -576,6 +584,7 @@ def _run_service(found: Any, link: socket.socket, options: HostOptions) -> None:
     try:
         if options.service == "inbox":
             found._check_handlers()  # noqa: SLF001 - as above
+            threading.Thread(target=_send_pulses, args=(link, found._plan.time_limit_s), daemon=True).start()  # noqa: SLF001 - as above
         if options.drains_service:
             run(drain=True)
     except Exception as error:  # noqa: BLE001 - shown to the user
@@ -608,6 +617,13 @@ def _end_stuck_process(link: socket.socket) -> None:
         link.sendall(frame_of(Unusable("a handler is still running after its time limit")))
         sys.stdout.flush()
     os._exit(1)
+
+
+def _send_pulses(link: socket.socket, time_limit_s: float) -> None:
+    with contextlib.suppress(OSError):  # the command has closed the socket, so this process is ending
+        while True:
+            link.sendall(frame_of(Pulse(time_limit_s)))
+            time.sleep(PULSE_S)
 
 
 def _send_vitals(link: socket.socket, report: vitals.Report) -> None:

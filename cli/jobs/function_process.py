@@ -23,6 +23,7 @@ from cli.jobs.function_host import (
     InterruptJob,
     JobEnded,
     Message,
+    Pulse,
     Ready,
     ReportFailure,
     Signalled,
@@ -131,7 +132,7 @@ def _replace_processes(
             backoff.reset()
             pause_s = 0.0
             continue
-        if not has_been_ready:
+        if not has_been_ready and not process.was_frozen:
             exit_code = ExitCode.NOT_FOUND if process.crash.is_missing else ExitCode.FAILURE
             # Usually all processes fail in the same way, and only the first should show its traceback.
             if pool.fail(Failure(f"{call}: {process.crash.problem}", exit_code)):
@@ -190,6 +191,8 @@ class FunctionProcess:
         self.declaration: Declaration | None = None
         self.trimmed_topics: list[str] = []
         self.has_done_job = False
+        self.was_frozen = False
+        """Whether the process was killed, because a handler of its inbox has kept all its threads from running."""
         self.ended_count = 0
         """How many jobs have ended in the process, with any verdict."""
         self._pool = pool
@@ -206,6 +209,8 @@ class FunctionProcess:
         self._is_ending = False
         """Whether the process has ended or is being ended, so that it can't take a job."""
         self._is_ready = False
+        self._silent_s: float | None = None
+        """The time since the last `Pulse`, as far as this process has run itself."""
         self._has_exited = threading.Event()
         self._is_over = threading.Event()
         self._link, other_end = socket.socketpair()
@@ -344,6 +349,19 @@ class FunctionProcess:
             self._link.shutdown(socket.SHUT_RDWR)
         self._has_exited.set()
 
+    def _watch_pulses(self, time_limit_s: float) -> None:
+        """Kill an inbox's process whose handler holds the GIL. The next processes find its record, and park it."""
+        while not self._has_exited.wait(WATCH_S):
+            self._silent_s = (self._silent_s or 0) + WATCH_S
+            if self._silent_s > time_limit_s + GRACE_S:
+                self.was_frozen = True
+                self.crash = Unusable(
+                    f"a handler has held the GIL beyond its time limit, so process {self._pid} is killed"
+                )
+                assert self._process is not None
+                self._pool.processes.end(self._process, at_once=True)
+                return
+
     def _read_all(self, process: GuardedProcess) -> None:
         """Act on the messages of the process. When it has ended, end its descendants and fail its remaining jobs."""
         for messages in function_host.read_messages(self._link):
@@ -401,6 +419,10 @@ class FunctionProcess:
             self.crash = message
         elif isinstance(message, Vitals):
             self._pool.health.note(self._call.part, message.report)
+        elif isinstance(message, Pulse):
+            if self._silent_s is None:
+                threading.Thread(target=self._watch_pulses, args=(message.time_limit_s,), daemon=True).start()
+            self._silent_s = 0.0
         elif isinstance(message, Signalled):
             self._retire()
 

@@ -1,6 +1,6 @@
 """`POST T/records:decode`: decodes payloads with a schema, for clients that read whole batches."""
 
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 from uuid import UUID
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -17,10 +17,12 @@ from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import TOPIC
 from api.http.routing.route import SecondCopy
+from api.http.schemas.number_verdicts import verdicts_for
 from api.http.schemas.schema_rights import may_read
 from metadata.image import Topic
+from schemas.eight_bytes import is_decoded
 from schemas.errors import RegistryError
-from schemas.framing import name_of
+from schemas.framing import NUMBER_BYTES, PREFIX_BYTES, name_of
 from schemas.model import NUMBER_MAX
 from schemas.subjects import subject_of
 
@@ -33,6 +35,8 @@ class DecodeRequest(Struct, forbid_unknown_fields=True, omit_defaults=True, kw_o
     schema_id: Annotated[int, Meta(ge=0, le=NUMBER_MAX)] | None = None
     schema_guid: UUID | None = None
     """The schema's GUID, instead of `schema_id`."""
+    prefixed_part: Literal["key", "value"] | None = None
+    """What the payloads were in this topic, if they had a prefix. One that a read takes for a number gets an error."""
 
 
 class DecodedPayload(Answer):
@@ -71,7 +75,8 @@ async def post_decode(context: Context, topic: Topic, body: DecodeRequest) -> De
         known = await client.find(keys[0])
     except RegistryError as error:
         raise ApiError(404, NOT_FOUND, f"{name_of(keys[0])} cannot be used: {error.message}") from None
-    if known is None or not await may_read(client, known, likely=subject_of(topic.name, is_key=False)):
+    is_key = body.prefixed_part == "key"
+    if known is None or not await may_read(client, known, likely=subject_of(topic.name, is_key=is_key)):
         raise ApiError(404, NOT_FOUND, f"{name_of(keys[0])} does not exist, or this client may not read it")
     converted = await client.converter.convert("decode", known.definition, body.payloads, bytes_max=DECODED_BYTES_MAX)
     request_bytes().reserve_answer(sum(map(len, converted)))
@@ -83,4 +88,9 @@ async def post_decode(context: Context, topic: Topic, body: DecodeRequest) -> De
         for result, check in zip(results, checks, strict=True):
             if result.data is not UNSET and isinstance(check, str):
                 result.is_partial = True
+    short = [index for index in range(len(results)) if PREFIX_BYTES + len(body.payloads[index]) == NUMBER_BYTES]
+    if body.prefixed_part is not None and short:
+        verdicts = await verdicts_for(client, {keys[0]: known}, topic.name, is_key=is_key)
+        for index in () if is_decoded(verdicts[keys[0]], is_key=is_key) else short:
+            results[index] = DecodedPayload(error="with its prefix it has 8 bytes, which a read takes for a number")
     return DecodeResponse(schema_id=known.schema.schema_id, results=results)

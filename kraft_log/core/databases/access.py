@@ -6,6 +6,7 @@ import sys
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from kraft_log.core.databases.database import in_thread
+from kraft_log.core.databases.drivers import wait_for
 from kraft_log.core.databases.with_django import DjangoDatabase, DjangoLink
 from kraft_log.core.databases.with_sqlalchemy import SqlalchemyDatabase, SqlalchemyLink, link_of_session
 
@@ -28,6 +29,16 @@ def database_of(given: Any) -> Database:
     raise TypeError(
         f"Kraft needs an Engine or AsyncEngine of SQLAlchemy, or django.db.connection, not a {type(given).__name__}"
     )
+
+
+def split_sessionmaker(given: Any) -> tuple[Any, Any]:
+    """Return the engine of a `sessionmaker` with that maker, or else what was given with None."""
+    is_async = _is_a(given, "sqlalchemy.ext.asyncio", "async_sessionmaker")
+    if not is_async and not _is_a(given, "sqlalchemy.orm", "sessionmaker"):
+        return given, None
+    if given.kw.get("bind") is None or given.kw.get("binds"):
+        raise ValueError("the sessionmaker must be bound to exactly one engine, because a handler has one transaction")
+    return given.kw["bind"], given
 
 
 def blocking_transaction(tx: Any) -> Any:
@@ -75,9 +86,7 @@ def wait_in_blocking(tx: Any, function: Callable[[], Awaitable[T]]) -> T:
 
         result = async_to_sync(function)()
     else:
-        from sqlalchemy.util import await_only  # noqa: PLC0415 - it is optional
-
-        result = await_only(function())
+        result = wait_for(function())
     return result
 
 

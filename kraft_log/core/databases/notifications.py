@@ -6,6 +6,8 @@ import selectors
 import threading
 from typing import TYPE_CHECKING, Any
 
+from kraft_log.core.databases.drivers import kind_of
+
 if TYPE_CHECKING:
     from kraft_log.core.databases.database import Link
 
@@ -15,11 +17,12 @@ class Listener:
 
     def __init__(self, driver: Any) -> None:
         self._driver = driver
+        self._kind = kind_of(driver)
         self._notified = threading.Event()
 
     def wait(self, seconds: float) -> bool:
         """Return whether a notification has come since the last call, or comes within this time."""
-        if hasattr(self._driver, "add_listener"):  # asyncpg reads on its event loop
+        if self._kind == "asyncpg":  # it reads on its event loop
             self._notified.wait(seconds)
         elif not self._has_notification():
             with selectors.DefaultSelector() as selector:
@@ -35,7 +38,7 @@ class Listener:
         self._notified.set()
 
     def _receive(self) -> None:
-        if hasattr(self._driver, "poll"):  # psycopg 2
+        if self._kind == "psycopg2":
             self._driver.poll()
             return
         self._driver.pgconn.consume_input()
@@ -43,7 +46,7 @@ class Listener:
             self.note()
 
     def _has_notification(self) -> bool:
-        if hasattr(self._driver, "poll") and self._driver.notifies:
+        if self._kind == "psycopg2" and self._driver.notifies:
             self._driver.notifies.clear()
             self.note()
         return self._notified.is_set()
@@ -56,8 +59,7 @@ def listen(link: Link, channel: str) -> Listener | None:
     announcing another process than the one that runs the statements.
     """
     driver = link.driver
-    library = next((name for name in ("asyncpg", "psycopg", "psycopg2") if _is_of(driver, name)), None)
-    if library is None:
+    if (library := kind_of(driver)) is None:
         return None
     announced = driver.get_server_pid() if library == "asyncpg" else driver.info.backend_pid
     if link.in_transaction(lambda: link.execute("SELECT pg_backend_pid()"), only_reads=True)[0][0] != announced:
@@ -70,7 +72,3 @@ def listen(link: Link, channel: str) -> Listener | None:
         driver.add_notify_handler(listener.note)
     link.execute_alone(f"LISTEN {channel}")
     return listener
-
-
-def _is_of(thing: object, package: str) -> bool:
-    return any(base.__module__.partition(".")[0] == package for base in type(thing).__mro__)

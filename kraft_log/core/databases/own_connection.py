@@ -8,15 +8,14 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
-import os
 import queue
-import socket
 import threading
 from concurrent import futures
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kraft_log._clock import monotonic
 from kraft_log.core.databases.database import callers_loop
+from kraft_log.core.databases.drivers import cut
 from kraft_log.core.databases.with_sqlalchemy import start_on_callers_loop
 
 if TYPE_CHECKING:
@@ -58,13 +57,16 @@ class OwnConnection:
     def transact(self, work: Callable[[Link], T], settings: Settings | None = None) -> T:
         return self.call(lambda link: link.transact(work, {**self._all_settings(), **(settings or {})}))
 
-    def call(self, function: Callable[[Link], T]) -> T:
-        """Call the function with the connection, outside any transaction."""
+    def call(self, function: Callable[[Link], T], deadline_s: Callable[[], float] | None = None) -> T:
+        """Call the function with the connection, outside any transaction.
+
+        `deadline_s` replaces the time limit. It returns a monotonic time, which may move while the function runs.
+        """
         if self._worker is None:
             self._worker = _Worker(self._database)
         began_s = monotonic()
         try:
-            return self._worker.call(function, self._limit_s)
+            return self._worker.call(function, deadline_s or (lambda: began_s + self._limit_s))
         except BaseException:
             if monotonic() - began_s >= _STATEMENT_SHARE * self._limit_s:
                 self._limit_s = min(2 * self._limit_s, TIME_LIMIT_S_MAX)
@@ -131,16 +133,18 @@ class _Worker:
         if not database.is_async:
             threading.Thread(target=self._serve, name="kraft-database", daemon=True).start()
 
-    def call(self, function: Callable[[Link], T], limit_s: float) -> T:
+    def call(self, function: Callable[[Link], T], deadline_s: Callable[[], float]) -> T:
         def open_and_call() -> T:
             if self._link is None:
                 self._link = self._database.open()
-                self._driver = self._link.driver
+            self._driver = self._link.driver
             return function(self._link)
 
+        began_s = monotonic()
         self._running = running = self._start(open_and_call)
-        if not futures.wait([running], limit_s).done:
-            raise TimeoutError(f"the database has not responded for {limit_s:g} s")
+        while not futures.wait([running], deadline_s() - monotonic()).done:
+            if monotonic() >= deadline_s():
+                raise TimeoutError(f"the database has not responded for {deadline_s() - began_s:.3g} s")
         return running.result()
 
     def close(self) -> None:
@@ -148,21 +152,13 @@ class _Worker:
             return
         is_stuck = not self._running.done()
         if is_stuck:
-            self._cut()
+            with contextlib.suppress(Exception):  # the connection may have ended meanwhile
+                cut(self._driver)
             self._running.cancel()
         closing = self._start(lambda: self._link and self._link.close())
         self._calls.put(None)
         if not is_stuck:
             futures.wait([closing], _CLOSE_S)
-
-    def _cut(self) -> None:
-        """End the wait of the running call."""
-        with contextlib.suppress(Exception):  # the connection may have ended meanwhile
-            if hasattr(self._driver, "terminate"):  # asyncpg
-                callers_loop.get().call_soon_threadsafe(self._driver.terminate)
-            elif hasattr(self._driver, "fileno"):  # psycopg
-                with socket.socket(fileno=os.dup(self._driver.fileno())) as copy:
-                    copy.shutdown(socket.SHUT_RDWR)
 
     def _start(self, function: Callable[[], T]) -> futures.Future[T]:
         if self._database.is_async:

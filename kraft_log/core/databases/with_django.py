@@ -80,9 +80,11 @@ class DjangoLink(Link):
         """Do nothing, because Django begins each transaction itself."""
 
     def close(self) -> None:
+        from django.db import connections
+
         if self.connection.connection is not None:
             self.connection.connection.close()  # so that Django's pool gives it to no request
-        self.connection.close()
+        connections.close_all()  # the thread ends, and a handler may have used further databases in it
 
 
 class DjangoDatabase(Database):
@@ -147,7 +149,8 @@ class DjangoDatabase(Database):
         mode = connection.settings_dict["OPTIONS"].get("transaction_mode") or "DEFERRED"
         if self.dialect != "sqlite" or connection.is_in_memory_db() or mode.upper() != "DEFERRED":
             return None
-        return f'Add "OPTIONS": {{"transaction_mode": "IMMEDIATE"}} to DATABASES["{connection.alias}"].'
+        option = '"OPTIONS": {"transaction_mode": "IMMEDIATE"}'
+        return f'Add {option} to DATABASES["{connection.alias}"]. That needs Django 5.1 or newer.'
 
     def prepare_loop(self) -> None:
         import django

@@ -6,7 +6,7 @@ import inspect
 from typing import TYPE_CHECKING, Any
 
 from kraft_log._json_unions import decoder_of
-from kraft_log.core.inbox.transactions import wait_for
+from kraft_log.core.databases.drivers import wait_for
 from kraft_log.core.queues.handlers import signature_of
 from kraft_log.records import Record
 
@@ -17,9 +17,7 @@ _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_O
 
 
 class Handler:
-    def __init__(
-        self, function: Callable[..., object], model: Any, sessionmaker: Any, *, takes_list: bool, is_async: bool
-    ) -> None:
+    def __init__(self, function: Callable[..., object], model: Any, *, takes_list: bool, is_async: bool) -> None:
         """Raise TypeError for a function or a model with which every record would fail."""
         _check_kind(function, is_async=is_async)
         signature = signature_of(function, follow_wrapped=False)
@@ -31,7 +29,6 @@ class Handler:
             raise TypeError("a handler must take (tx, event), or (tx, event, record)") from None
         decoder_of(model)
         self.takes_list = takes_list
-        self.sessionmaker = sessionmaker
         self._function = function
         self._model = model
         self._is_async = is_async

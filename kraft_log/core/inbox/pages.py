@@ -18,7 +18,7 @@ from kraft_log.core.requests.session import CALLS
 from kraft_log.errors import KraftError, Refused
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
     from kraft_log.api_types import ConsumeRequest, PartitionPosition, PositionCheck
     from kraft_log.core.consuming.columns import PartitionColumns
@@ -59,6 +59,8 @@ class Page(NamedTuple):
 
     records: Sequence[Record]
     end: Cursor
+    key_schema_ids: Collection[int] = ()
+    """The schemas with which the node has decoded keys of these records."""
 
 
 class LostPosition(NamedTuple):
@@ -108,7 +110,10 @@ class _Read:
         except Refused as error:
             if error.code in MAY_BE_RECREATED:
                 self._compare_topic_id(await self._topic_id())
-            if (partition := error.details.get("partition_id")) in self._cursors:
+            partition = error.details.get("partition_id")
+            if partition in self._cursors and error.code == OFFSET_OUT_OF_RANGE:
+                await self._check([partition])  # a loss of records is the more exact reason
+            if partition in self._cursors:
                 self._end(partition, self._result_of_refusal(self._cursors[partition], error))
             elif self._cursors and partition is None:
                 raise
@@ -183,7 +188,9 @@ class _Read:
         position, loss_mark = self._cursors[part.partition_id]
         if records := part.records.records(self._topic, part.partition_id):
             position = position.after(records[-1])
-        return Page(records, Cursor(position._replace(offset=max(position.offset or 0, part.next_offset)), loss_mark))
+        end = Cursor(position._replace(offset=max(position.offset or 0, part.next_offset)), loss_mark)
+        decodings = [part.records.decodings[index] for index in set(part.records.key_decodings) if index is not None]
+        return Page(records, end, {used.schema_id or 0 for used in decodings if used.error is None})
 
     @staticmethod
     def _result_of_refusal(cursor: Cursor, error: Refused) -> Result:

@@ -1,7 +1,7 @@
-"""Plans the transactions of one partition: which records run together, and which are parked.
+"""Plans the transactions of one partition: which records run next, and which are parked.
 
-A transaction that fails is rolled back as a whole. If it is known which record has failed, the earlier ones run again,
-and that record is parked. Otherwise the records are halved until one is left.
+Each record has its own transaction, unless the handler takes a list. A list that fails is halved until one record is
+left.
 
 A record may also kill the process. So a `Trial` is committed before the first transaction of an instance, and before
 each retry. Whoever finds a trial of several records runs them one by one, and a trial of one record is its failure.
@@ -11,36 +11,36 @@ Invariant (P9): a record runs only if no earlier record of its key is parked.
 
 from __future__ import annotations
 
-import functools
 import math
 from bisect import bisect_left
-from contextvars import copy_context
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kraft_log.core.inbox.attempts import Failure, Work, scope_of
+from msgspec import structs
+
+from kraft_log.core.inbox.late_schemas import encoded_part
 from kraft_log.core.inbox.pages import Cursor, Page
 from kraft_log.core.inbox.problems import first_line
-from kraft_log.core.inbox.store import Change, MovedError, Trial, Verdict, hash_of, new_stamp
-from kraft_log.core.queues.failure_texts import stored_reason
-from kraft_log.core.queues.handlers import REASON_LENGTH_MAX, deciding_error, log
-from kraft_log.errors import Reject, Retry
+from kraft_log.core.inbox.series import Failure, Work
+from kraft_log.core.inbox.store import Change, MovedError, Trial, Verdict, hash_of
+from kraft_log.core.inbox.verdicts import DOUBTFUL_FAILURES_MAX, report, report_after_commit, verdict_of
+from kraft_log.core.queues.handlers import log
+from kraft_log.errors import KraftError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from kraft_log.core.databases.database import Execute
     from kraft_log.core.inbox.attempts import Attempts
     from kraft_log.core.inbox.handlers import Handler
+    from kraft_log.core.inbox.late_schemas import Encoded, LateSchemas
     from kraft_log.core.inbox.pages import Position
     from kraft_log.core.inbox.store import PositionRow, Store
     from kraft_log.records import Record
 
 RECORDS_MAX: Final = 500
-LOCK_RETRY_S: Final = 10.0
-"""When a record runs again whose handler has waited too long for a lock."""
-LOST_CONNECTIONS_MAX: Final = 5
-"""A record is at fault if the connection ends this often in a row while it runs."""
+DECODED_KEYS_MAX: Final = 100
+"""How many parked keys are decoded in one turn."""
 
 
 class Surroundings(NamedTuple):
@@ -53,30 +53,35 @@ class Surroundings(NamedTuple):
     retry_delays_s: Sequence[float]
     parked_max: int
     secrets: Callable[[], Sequence[str]]
-    decoded: Callable[[Record], Record]
-    """Decodes a parked record whose schema could not be read earlier."""
 
 
 class HeldUpError(Exception):
-    """A transaction has failed through no fault of a record. The cause is its error."""
+    """A transaction has failed, perhaps through no fault of a record. The cause is its error."""
 
 
 class _Batch(NamedTuple):
     """The next records that may run, from the log or from the parked ones."""
 
     records: Sequence[Record]
-    after_success: Callable[[int], Change]
-    """Returns the change after this many of the records."""
+    after_success: Callable[[range], Change]
+    """Returns the change for a transaction with these of the records."""
     after_failure: Callable[[Verdict], Change]
     """Returns the change after a failure of the first record."""
     failures_count: int = 0
     is_retry: bool = False
 
 
+class _Commit(NamedTuple):
+    change: Change
+    saved: PositionRow
+    is_key_free: bool
+    records_count: int = 0
+
+
 class Partition:
     """What an instance knows of a partition, as long as the database has the stamp of `row`."""
 
-    def __init__(self, shared: Surroundings, handler: Handler, row: PositionRow) -> None:
+    def __init__(self, shared: Surroundings, handler: Handler, schemas: LateSchemas, row: PositionRow) -> None:
         self.row = row
         self.name = f"{row.topic}-{row.partition}"
         self.cursor = Cursor(row.position)
@@ -86,8 +91,13 @@ class Partition:
         self.paused_until_s = -math.inf
         self._shared = shared
         self._handler = handler
+        self._schemas = schemas
         self._page: Page | None = None
         self._blocked_keys = shared.store.blocked_keys(shared.attempts.read, row.id) if row.parked_count else set()
+        self._encoded_keys: dict[str, Encoded] | None = None
+        """The parked keys that are not decoded, by their hashes. They are read once a page has decoded keys."""
+        self._keys_to_decode: list[str] | None = []
+        """Those of them to try before the page is applied. None means all."""
         self._needs_trial = True
         self._alone_count = 0
         """How many of the next records run one by one, each with a trial."""
@@ -95,8 +105,8 @@ class Partition:
         """How many of the next records have failed together."""
         self._failures: dict[int, Failure] = {}
         """The failures that are still to be stored, by their record's offset."""
-        self._lost_connections = (-1, 0)
-        """The offset of a record, and how often in a row the connection has ended while it ran."""
+        self._doubtful_counts: dict[int, int] = {}
+        """How often in a row each record has failed in a way that may be the database's fault, by its offset."""
         self._has_failed_again = False
         """Whether the last commit was for a retry that has failed."""
         if (trial := row.trial) is not None and trial.instance != shared.instance:
@@ -129,6 +139,7 @@ class Partition:
         self.has_read = True
         if page.records or page.end.position != self.row.position:
             self._page = page
+            self._keys_to_decode = None if page.key_schema_ids else []
 
     def stop(self, reason: str) -> None:
         self._write(Change(self.row.position, stop_reason=reason))
@@ -139,6 +150,8 @@ class Partition:
         """Apply or park the next records of the page. Raises MovedError, HeldUpError or an error of the database."""
         assert self._page is not None
         page = self._page
+        if self._decode_parked_keys(page):
+            return
         first = bisect_left(page.records, self.row.position.offset or 0, key=attrgetter("offset"))
         taken = page.records[first : first + RECORDS_MAX]
         blocked = (
@@ -149,17 +162,22 @@ class Partition:
             taken = taken[: blocked[-1] + 1]
         free = sorted(set(range(len(taken))).difference(blocked))
 
-        def change_before(end: int, *failed: tuple[Record, Verdict]) -> Change:
-            parks = [(taken[index], None) for index in blocked if index < end]
+        starts = [0, *free[1:], len(taken)]  # a record's transaction parks the blocked ones up to the next record
+
+        def change_of(start: int, end: int, *failed: tuple[Record, Verdict]) -> Change:
+            parks = [(taken[index], None) for index in blocked[bisect_left(blocked, start) : bisect_left(blocked, end)]]
             return Change(self._position_after(page, first + end), [*parks, *failed])
 
-        self._run(
-            _Batch(
-                [taken[index] for index in free],
-                lambda count: change_before(free[count] if count < len(free) else len(taken)),
-                lambda verdict: change_before(free[0] + 1, (taken[free[0]], verdict)),
+        if free:
+            self._run(
+                _Batch(
+                    [taken[index] for index in free],
+                    lambda indexes: change_of(starts[indexes.start], starts[indexes.stop]),
+                    lambda verdict: change_of(0, free[0] + 1, (taken[free[0]], verdict)),
+                )
             )
-        )
+        else:
+            self._write(change_of(0, len(taken)))
         if self.row.position == page.end.position:
             self._page = None
 
@@ -170,16 +188,27 @@ class Partition:
         if not rows:
             self.row = self.row._replace(has_due_records=False)
             return
-        unchanged = Change(self.row.position, stop_reason=self.row.stop_reason)
+        records = [row.record for row in rows]
+        if keys := self._schemas.for_retry(records[:1], "key"):
+            self._replace_keys({str(hash_of(records[0].key)): keys[0]})
+            self._forget_page()  # it may have the key as it was
+            return
+        for index, value in self._schemas.for_retry(records, "value").items():
+            records[index] = structs.replace(records[index], value=value)
+        unchanged = self._unchanged
         self._run(
             _Batch(
-                [shared.decoded(row.record) for row in rows],
-                lambda count: unchanged._replace(applied=rows[:count]),
+                records,
+                lambda indexes: unchanged._replace(applied=rows[indexes.start : indexes.stop]),
                 lambda verdict: unchanged._replace(failed_again=(rows[0], verdict)),
                 rows[0].failures_count,
                 is_retry=True,
             )
         )
+
+    @property
+    def _unchanged(self) -> Change:
+        return Change(self.row.position, stop_reason=self.row.stop_reason)
 
     def _is_blocked(self, record: Record) -> bool:
         return hash_of(record.key) in self._blocked_keys
@@ -189,33 +218,35 @@ class Partition:
         return page.end.position if count == len(page.records) else page.end.position.after(page.records[count - 1])
 
     def _run(self, batch: _Batch) -> None:
-        if not batch.records:
-            self._write(batch.after_success(0))
-            return
         if (failure := self._failures.get(batch.records[0].offset)) is not None:
             self._park_first(batch, failure)
             return
         records = batch.records[: self._count_to_run(batch.records)]
         if batch.is_retry or self._needs_trial or self._alone_count:
-            self._write_trial(Trial(self._shared.instance, records[0].offset, len(records)))
-        stamp = new_stamp()
+            first_count = len(records) if self._handler.takes_list else 1
+            self._write_trial(Trial(self._shared.instance, records[0].offset, first_count))
+        row = self.row  # a series that was given up may still run after a later one has changed `self.row`
+        commits: list[_Commit] = []
 
-        def end(execute: Execute, count: int) -> tuple[Change, PositionRow, bool]:
-            change = batch.after_success(count)
-            return change, *self._shared.store.save(execute, row, stamp, change)
+        def store(execute: Execute, indexes: range) -> _Commit:
+            change = batch.after_success(indexes)
+            saved, is_key_free = self._shared.store.save(execute, commits[-1].saved if commits else row, change)
+            return _Commit(change, saved, is_key_free, len(indexes))
 
-        row = self.row  # an attempt that was given up may still run after a later one has changed `self.row`
-        begin = functools.partial(self._shared.store.lock, row=row, stamp=stamp)
-        outcome = self._shared.attempts.run(Work(self._handler, records, begin, end, batch.failures_count + 1))
-        if isinstance(outcome, Failure):
-            self._on_failure(batch, len(records), outcome)
-            return
-        count, (change, saved, is_key_free) = outcome
-        self._on_commit(change, saved, is_key_free=is_key_free)
-        self._on_passed(count)
-        self.applied_count += count
-        if not batch.is_retry:
-            self._needs_trial = False
+        former_count = self.applied_count
+        try:
+            work = Work(self._handler, records, store, commits.append, batch.failures_count + 1)
+            failure = self._shared.attempts.run(work)
+        finally:
+            for commit in commits.copy():
+                self._on_commit(commit)
+            self._on_passed(applied := records[: self.applied_count - former_count], is_applied=True)
+            if applied and not batch.is_retry:
+                self._needs_trial = False
+        if failure is not None and failure.is_after_commit:
+            report_after_commit(self._shared.name, records[failure.suspects.start : failure.suspects.stop], failure)
+        elif failure is not None and failure.suspects.start >= len(applied):  # or else its commit was only late
+            self._on_failure(batch, len(records), failure)
 
     def _count_to_run(self, records: Sequence[Record]) -> int:
         if self._alone_count:
@@ -226,111 +257,143 @@ class Partition:
         return min([count, *(index for index, record in enumerate(records) if record.offset in self._failures)])
 
     def _write_trial(self, trial: Trial | None) -> None:
-        self._write(Change(self.row.position, trial=trial, stop_reason=self.row.stop_reason))
+        self._write(self._unchanged._replace(trial=trial))
 
     def _write(self, change: Change) -> None:
-        store = self._shared.store
         row = self.row
-        stamp = new_stamp()
+        saved, is_key_free = self._shared.attempts.write(lambda execute: self._shared.store.save(execute, row, change))
+        self._on_commit(_Commit(change, saved, is_key_free))
 
-        def work(execute: Execute) -> tuple[PositionRow, bool]:
-            store.lock(execute, row, stamp)
-            return store.save(execute, row, stamp, change)
-
-        saved, is_key_free = self._shared.attempts.write(work)
-        self._on_commit(change, saved, is_key_free=is_key_free)
-
-    def _on_commit(self, change: Change, saved: PositionRow, *, is_key_free: bool) -> None:
-        self.row = saved
+    def _on_commit(self, commit: _Commit) -> None:
+        change = commit.change
+        self.row = commit.saved
+        self.applied_count += commit.records_count
         self._has_failed_again = change.failed_again is not None
         for record, verdict in change.parks:
             if verdict is not None and (key_hash := hash_of(record.key)) is not None:
                 self._blocked_keys.add(key_hash)
-        if is_key_free:
-            self._blocked_keys.discard(hash_of(change.applied[0].record.key))
+                self._note_if_encoded(record)
+        if commit.is_key_free:
+            self._free_key(str(hash_of(change.applied[0].record.key)))
 
-    def _on_passed(self, count: int) -> None:
-        self._alone_count = max(0, self._alone_count - count)
-        self._suspects_count = max(0, self._suspects_count - count)
-        self._lost_connections = (-1, 0)
+    def _free_key(self, key_hash: str) -> None:
+        self._blocked_keys.discard(key_hash)
+        if self._encoded_keys:
+            self._encoded_keys.pop(key_hash, None)
+
+    def _on_passed(self, records: Sequence[Record], *, is_applied: bool) -> None:
+        self._alone_count = max(0, self._alone_count - len(records))
+        self._suspects_count = max(0, self._suspects_count - len(records))
+        for record in records if is_applied and self._doubtful_counts else ():
+            self._doubtful_counts.pop(record.offset, None)
+
+    # ---- keys and values whose schema was not readable
+
+    def _decode_parked_keys(self, page: Page) -> bool:
+        """Decode some parked keys that the page may have in their decoded form. Return False if none is left to try."""
+        if self._keys_to_decode == [] or not self._blocked_keys:
+            return False
+        if self._encoded_keys is None:
+            found = self._shared.store.first_records(self._shared.attempts.read, self.row.id)
+            encoded = ((str(hash_of(record.key)), encoded_part(record, "key")) for record in found)
+            self._encoded_keys = {key_hash: key for key_hash, key in encoded if key is not None}
+        if self._keys_to_decode is None:
+            self._keys_to_decode = list(self._encoded_keys)
+        hashes = self._keys_to_decode[-DECODED_KEYS_MAX:]
+        keys = {key_hash: self._encoded_keys[key_hash] for key_hash in hashes if key_hash in self._encoded_keys}
+        try:
+            decoded = self._schemas.decoded(keys, "key", page.key_schema_ids)
+        except KraftError as error:
+            self._forget_page()  # its schemas may no longer be readable
+            raise HeldUpError from error
+        if decoded:
+            self._replace_keys(decoded)
+        del self._keys_to_decode[-DECODED_KEYS_MAX:]
+        return bool(hashes)
+
+    def _note_if_encoded(self, record: Record) -> None:
+        if self._encoded_keys is not None and (key := encoded_part(record, "key")) is not None:
+            self._encoded_keys[str(hash_of(record.key))] = key
+
+    def _replace_keys(self, keys: Mapping[str, bytes]) -> None:
+        # A trial stays, because it may name a record that has killed its process.
+        self._write(self._unchanged._replace(decoded_keys=list(keys.items()), trial=self.row.trial))
+        for key_hash, key in keys.items():
+            self._free_key(key_hash)
+            self._blocked_keys.add(str(hash_of(key)))
+
+    def _forget_page(self) -> None:
+        self._page = None
+        self.cursor = Cursor(self.row.position)
 
     # ---- failures
 
     def _on_failure(self, batch: _Batch, run_count: int, failure: Failure) -> None:
         suspects = failure.suspects
-        last_offset = batch.records[suspects[-1]].offset
-        if failure.cause == "connection":
-            former_offset, former_count = self._lost_connections
-            self._lost_connections = (last_offset, former_count + 1 if last_offset == former_offset else 1)
-        is_passing = failure.cause == "connection" and self._lost_connections[1] < LOST_CONNECTIONS_MAX
-        if is_passing or failure.cause == "conflict":
-            if failure.cause == "conflict":  # a smaller transaction holds fewer locks
-                self._suspects_count = suspects.stop
-                if self.row.trial is not None:  # the next owner would take it for a death
-                    self._write_trial(None)
-            raise HeldUpError from failure.error
+        offset = batch.records[suspects.start].offset
         if run_count < len(batch.records):  # these records may have made the next one fail
             self._failures.pop(batch.records[run_count].offset, None)
-        if len(suspects) > 1 and failure.is_overdue:  # each half would cost the time limit again
-            self._alone_count = suspects.stop
-            self._write_trial(Trial(self._shared.instance, batch.records[0].offset, suspects.stop))
-            return
         if len(suspects) > 1:
-            if not self._suspects_count:
-                text = "inbox %s: %d records of %s have failed together, and run in smaller transactions: %s"
-                log.warning(text, self._shared.name, len(suspects), self.name, first_line(failure.error))
-            self._suspects_count = suspects.stop
+            self._divide(offset, failure)
+            is_parked = False
+        else:
+            self._suspects_count = 0
+            is_parked = self._count_failure(offset, failure)
+        if is_parked:
+            self._failures[offset] = failure
+            if suspects.start == 0:
+                self._park_first(batch, failure)
+        elif failure.cause == "database":
+            if self.row.trial is not None and not failure.is_overdue:  # the next owner would take it for a death
+                self._write_trial(None)
+            raise HeldUpError from failure.error
+
+    def _divide(self, offset: int, failure: Failure) -> None:
+        """Let the records of a list that has failed run in smaller lists."""
+        count = len(failure.suspects)
+        if failure.is_overdue:  # each half would cost the time limit again
+            self._alone_count = count
+            self._write_trial(Trial(self._shared.instance, offset, count))
             return
-        self._suspects_count = 0
-        self._failures[last_offset] = failure
-        if suspects[0] == 0:
-            self._park_first(batch, failure)
+        if not self._suspects_count and failure.cause != "database":
+            text = "inbox %s: %d records of %s have failed together, and run in smaller transactions: %s"
+            log.warning(text, self._shared.name, count, self.name, first_line(failure.error))
+        self._suspects_count = count
+
+    def _count_failure(self, offset: int, failure: Failure) -> bool:
+        """Return whether a record that has failed by itself is to be parked. Otherwise it runs again after a pause."""
+        if failure.cause == "record":
+            self._doubtful_counts.pop(offset, None)
+            return True
+        count = self._doubtful_counts.get(offset, 0) + 1
+        if failure.cause == "lock":  # each further run would hold up the instance for as long
+            count = max(count, DOUBTFUL_FAILURES_MAX)
+        self._doubtful_counts[offset] = count
+        return count >= DOUBTFUL_FAILURES_MAX
 
     def _park_first(self, batch: _Batch, failure: Failure) -> None:
+        shared = self._shared
         record = batch.records[0]
-        verdict = self._verdict(failure, batch.failures_count)
+        doubtful_count = self._doubtful_counts.get(record.offset, 0)
+        verdict = verdict_of(failure, batch.failures_count, doubtful_count, shared.retry_delays_s, shared.secrets())
+        if failure.cause != "record":  # if it can't be parked either, the database is at fault
+            del self._failures[record.offset]
+        try:
+            self._store_verdict(batch, verdict)
+        except MovedError:
+            report(shared.name, record, failure, batch.failures_count + 1, None)
+            raise
+        self._failures.pop(record.offset, None)
+        self._on_passed([record], is_applied=False)
+        report(shared.name, record, failure, batch.failures_count + 1, verdict)
+
+    def _store_verdict(self, batch: _Batch, verdict: Verdict) -> None:
         try:
             self._write(batch.after_failure(verdict))
         except MovedError:
-            fate = "but its position has changed meanwhile, as when a function fails after the commit"
-            self._report(record, failure, batch.failures_count + 1, fate)
             raise
-        del self._failures[record.offset]
-        self._on_passed(1)
-        fate = "and waits for a person" if verdict.delay_s is None else f"and runs again in {verdict.delay_s:g} s"
-        self._report(record, failure, batch.failures_count + 1, fate)
-
-    def _verdict(self, failure: Failure, earlier_count: int) -> Verdict:
-        error = deciding_error(failure.error)
-        try:
-            text = f"{type(error).__name__}: {str(error)[:REASON_LENGTH_MAX]}".removesuffix(": ")
-        except Exception:  # noqa: BLE001 - its `__str__` is the application's
-            text = type(error).__name__
-        text = stored_reason(text, self._shared.secrets()).replace("\0", "\\x00")  # PostgreSQL refuses that character
-        if failure.cause == "lock":
-            return Verdict(earlier_count, LOCK_RETRY_S, text)
-        chosen_s: float | None = getattr(error, "delay_s", None) if isinstance(error, Retry) else None
-        if isinstance(error, Retry) and not error.uses_delivery:
-            return Verdict(earlier_count, chosen_s, text)
-        delays_s = self._shared.retry_delays_s
-        if isinstance(error, Reject) or earlier_count >= len(delays_s):
-            return Verdict(earlier_count + 1, None, text)
-        return Verdict(earlier_count + 1, delays_s[earlier_count] if chosen_s is None else chosen_s, text)
-
-    def _report(self, record: Record, failure: Failure, run: int, fate: str) -> None:
-        """Log a failure. The application's tools get one error event for it, unless the handler has planned it."""
-        name = self._shared.name
-        line = f"inbox {name}: {self.name} offset {record.offset} has failed, {fate}"
-        if failure.cause == "lock" or isinstance(deciding_error(failure.error), Reject | Retry):
-            log.warning("%s: %s", line, first_line(deciding_error(failure.error)))
-            return
-
-        def report() -> None:
-            scope = None if failure.context is not None else scope_of(record, name, run)
-            if scope is not None:
-                scope.report(failure.error)
-            log.error("%s", line, exc_info=failure.error)
-            if scope is not None:
-                scope.end("release", is_too_late=False)
-
-        (copy_context() if failure.context is None else failure.context).run(report)
+        except Exception:
+            if verdict.error.isascii():
+                raise
+            escaped = verdict.error.encode("ascii", "backslashreplace").decode()  # the database may lack a character
+            self._write(batch.after_failure(verdict._replace(error=escaped)))

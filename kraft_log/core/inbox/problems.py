@@ -10,7 +10,6 @@ from kraft_log._clock import monotonic
 from kraft_log._hidden_locals import hide_locals
 from kraft_log.core.queues.handlers import escaped, log
 from kraft_log.core.vitals import note_problem
-from kraft_log.errors import Refused
 
 LASTING_S: Final = 10.0
 REMINDER_S: Final = 60.0
@@ -29,6 +28,7 @@ def first_line(error: BaseException) -> str:
 class _Problem:
     since_s: float
     error: BaseException | None = None
+    is_usual: bool = False
     logged_s: float = -math.inf
 
 
@@ -48,6 +48,7 @@ class Problems:
         now_s = monotonic()
         problem = self._problems.setdefault(subject, _Problem(now_s))
         problem.error = error
+        problem.is_usual = is_usual
         if error is not None:
             hide_locals(error)
         is_lasting = error is None or now_s >= problem.since_s + LASTING_S
@@ -70,8 +71,8 @@ class Problems:
             self.end(subject)
 
     def raise_lasting(self, limit_s: float) -> None:
-        """Raise the error of a refusal, or of a problem that has lasted for this long."""
+        """Raise the error of a problem that is not usual, or that has lasted for this long."""
         for problem in list(self._problems.values()):
             error = problem.error
-            if error is not None and (isinstance(error, Refused) or monotonic() > problem.since_s + limit_s):
+            if error is not None and (not problem.is_usual or monotonic() > problem.since_s + limit_s):
                 raise error

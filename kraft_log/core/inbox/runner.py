@@ -1,32 +1,28 @@
-"""The loop of one instance of an inbox. It gives each of its partitions one transaction in turn.
+"""The loop of one instance of an inbox. It gives each of its partitions a short series of transactions in turn.
 
 Each topic has one read under way in another thread, which asks for the next page while the present one is applied.
 """
 
 from __future__ import annotations
 
-import base64
-import contextlib
 import functools
 import math
 import threading
-from typing import TYPE_CHECKING, Final, NamedTuple
-
-from msgspec import structs
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kraft_log._clock import monotonic
 from kraft_log.core.databases.database import BlockingUseError
-from kraft_log.core.inbox.attempts import Attempts, cause_of
+from kraft_log.core.inbox.attempts import Attempts
+from kraft_log.core.inbox.late_schemas import LateSchemas
 from kraft_log.core.inbox.membership import Membership
 from kraft_log.core.inbox.pages import Cursor, LostPosition, Page, Result, read_ends, read_pages
 from kraft_log.core.inbox.partition import HeldUpError, Partition, Surroundings
 from kraft_log.core.inbox.problems import Problems
+from kraft_log.core.inbox.series import cause_of
 from kraft_log.core.inbox.store import MovedError, PositionRow, Store, new_stamp
 from kraft_log.core.queues.handlers import log
-from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.blocking_runtime import run
-from kraft_log.errors import KraftError, Refused
-from kraft_log.records import SCHEMA_PREFIX_BYTES, schema_id_of
+from kraft_log.errors import Refused
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -35,7 +31,6 @@ if TYPE_CHECKING:
     from kraft_log.core.inbox.handlers import Handler
     from kraft_log.core.queues.worker import Stop
     from kraft_log.core.requests.session import Session
-    from kraft_log.records import Record
 
 LOOK_S: Final = 1.0
 """How often an instance reads its rows, to find retries that are due and changes by others."""
@@ -53,6 +48,7 @@ class Plan(NamedTuple):
 
     name: str
     handlers: Mapping[str, Handler]
+    sessionmaker: Any
     retry_delays_s: Sequence[float]
     time_limit_s: float
     parked_max: int
@@ -100,7 +96,7 @@ class Runner:
         self._session = session
         self._stop = stop
         self._instance = new_stamp()
-        self._attempts = Attempts(place.database, plan.name, plan.time_limit_s)
+        self._attempts = Attempts(place.database, plan.sessionmaker, plan.name, plan.time_limit_s)
         self._problems = Problems(plan.name)
         self._news = threading.Event()
         self._membership = Membership(session, plan.name, list(plan.handlers), self._problems, self._news.set)
@@ -150,7 +146,8 @@ class Runner:
                 self._sleep(pause_s)
                 pause_s = min(2 * pause_s, PAUSE_S_MAX)
                 continue
-            self._attempts.reset_time_limit()
+            if not self._pauses_s:
+                self._attempts.reset_time_limit()
             self._problems.end("database", "it has reached its database again")
             pause_s = FIRST_PAUSE_S
             if not is_busy:
@@ -199,22 +196,31 @@ class Runner:
             except MovedError:
                 self._look_due_s = -math.inf
                 return
-            except Exception as raised:
-                error = raised.__cause__ if isinstance(raised, HeldUpError) else raised
-                assert error is not None
-                if error is raised and cause_of(error) == "record":
-                    raise
-                self._pause(partition, "write", f"the transactions of {partition.name} fail, and are retried", error)
+            except Exception as error:  # noqa: BLE001 - the other partitions get their turn after any error
+                self._on_error(partition, error)
                 return
+            finally:
+                self.applied_count += partition.applied_count - former_count
         self._end_pause(partition, "write")
-        self.applied_count += partition.applied_count - former_count
         self._note_state(partition)
 
-    def _pause(self, partition: Partition, activity: str, text: str, error: BaseException) -> None:
+    def _on_error(self, partition: Partition, raised: Exception) -> None:
+        """Pause a partition whose work has failed, or raise if the whole database does."""
+        error = raised.__cause__ if isinstance(raised, HeldUpError) else raised
+        assert error is not None
+        may_pass = error is not raised or cause_of(error) != "record"
+        if not may_pass:
+            self._attempts.read("SELECT 1")  # otherwise each partition would wait for its own timeout
+        # The first failure may only be that of a connection which has ended while it was idle.
+        is_usual = may_pass or f"{partition.name} write" not in self._pauses_s
+        text = f"the transactions of {partition.name} fail, and are retried"
+        self._pause(partition, "write", text, error, is_usual=is_usual)
+
+    def _pause(self, partition: Partition, activity: str, text: str, error: BaseException, *, is_usual: bool) -> None:
         subject = f"{partition.name} {activity}"
         pause_s = self._pauses_s[subject] = min(2 * self._pauses_s.get(subject, FIRST_PAUSE_S / 2), PAUSE_S_MAX)
         partition.paused_until_s = monotonic() + pause_s
-        self._problems.note(subject, text, error, is_usual=not isinstance(error, Refused))
+        self._problems.note(subject, text, error, is_usual=is_usual)
 
     def _end_pause(self, partition: Partition, activity: str) -> None:
         if self._pauses_s and self._pauses_s.pop(subject := f"{partition.name} {activity}", None) is not None:
@@ -282,9 +288,10 @@ class Runner:
             retry_delays_s=plan.retry_delays_s,
             parked_max=plan.parked_max,
             secrets=self._session.secrets,
-            decoded=self._decoded,
         )
-        partition = self._partitions[key] = Partition(shared, plan.handlers[row.topic], row)
+        partition = self._partitions[key] = Partition(
+            shared, plan.handlers[row.topic], LateSchemas(self._session, row.topic), row
+        )
         self._end_pause(partition, "write")  # another instance may have done the work that had failed here
         if is_in_log:
             self._membership.note_start(key, row.position.offset)
@@ -364,18 +371,7 @@ class Runner:
             self._do(partition, lambda: partition.stop(result.reason))
             return
         partition.cursor = Cursor(partition.cursor.position)
-        self._pause(partition, "read", f"it can't read {partition.name}, and retries", result)
+        text = f"it can't read {partition.name}, and retries"
+        self._pause(partition, "read", text, result, is_usual=not isinstance(result, Refused))
         if self._pauses_s[f"{partition.name} read"] == PAUSE_S_MAX:
             self._session.change_node()  # this node's link to the leader may be blocked
-
-    def _decoded(self, record: Record) -> Record:
-        value = record.value or b""
-        if (schema_id := schema_id_of(value)) is None:
-            return record
-        payload = base64.b64encode(value[SCHEMA_PREFIX_BYTES:]).decode()
-        call = CALLS.decode_records(record.topic, {"schema_id": schema_id, "payloads": [payload]})
-        with contextlib.suppress(KraftError):  # the record then fails as before
-            decoded = run(self._session.ask(call._replace(is_write=False), patient=False, retry=False))
-            if data := decoded["results"][0].get("data"):
-                return structs.replace(record, value=base64.b64decode(data))
-        return record

@@ -21,7 +21,7 @@ from kraft_log.core.inbox.tables import PARKED, POSITIONS
 from kraft_log.records import Record
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from kraft_log.core.databases.database import Execute
     from kraft_log.core.databases.dialects import Dialect
@@ -31,7 +31,7 @@ Status = Literal["retrying", "failed", "blocked"]
 RETRY_BYTES_MAX: Final = 2**20
 _POSITION_COLUMNS: Final = ("topic_id", "next_offset", "leader_epoch", "last_offset", "last_timestamp")
 _TRIAL_COLUMNS: Final = ("trial_instance", "trial_offset", "trial_count")
-_ASSIGNMENTS: Final = ", ".join(f"{column} = :{column}" for column in (*_POSITION_COLUMNS, *_TRIAL_COLUMNS))
+_CHANGING_COLUMNS: Final = (*_POSITION_COLUMNS, *_TRIAL_COLUMNS, "parked_count", "stop_reason")
 _DUE_MS: Final = "{now} + CAST(:delay_ms AS BIGINT)"
 _decode_record: Final = msgspec.msgpack.Decoder(Record).decode
 
@@ -59,6 +59,10 @@ class PositionRow(NamedTuple):
     position: Position
     trial: Trial | None
 
+    def changing_values(self) -> tuple[object, ...]:
+        """Return the values of the `_CHANGING_COLUMNS`."""
+        return *self.position, *(self.trial or (None, None, None)), self.parked_count, self.stop_reason
+
 
 class Verdict(NamedTuple):
     """What becomes of a record that has failed."""
@@ -84,6 +88,8 @@ class Change(NamedTuple):
     applied: Sequence[ParkedRow] = ()
     """The first parked records of one key."""
     failed_again: tuple[ParkedRow, Verdict] | None = None
+    decoded_keys: Sequence[tuple[str, bytes]] = ()
+    """The hashes of parked keys, each with the key that its records get instead."""
     trial: Trial | None = None
     stop_reason: str | None = None
 
@@ -158,29 +164,44 @@ class Store:
             )
         return [ParkedRow(row[0], row[1], _decode_record(row[2])) for row in rows]
 
-    def lock(self, execute: Execute, row: PositionRow, stamp: int) -> None:
-        """Lock the row and give it this stamp, or raise MovedError. It never waits for a frozen instance's lock."""
+    def first_records(self, execute: Execute, row_id: int) -> Iterator[Record]:
+        """Yield the first parked record of each key. Only a few are in memory at a time."""
+        first = f"FROM {self._parked} WHERE position_id = :id AND status <> 'blocked' AND key_hash IS NOT NULL"
+        numbers: list[int] = []
+        numbers_bytes = 0
+        sizes = execute(f"SELECT number, length(record) {first}", {"id": row_id})
+        for count, (number, size) in enumerate(sizes, 1):
+            numbers.append(int(number))
+            numbers_bytes += size
+            if numbers_bytes >= RETRY_BYTES_MAX or count == len(sizes):
+                rows = execute(f"SELECT record FROM {self._parked} WHERE number IN ({', '.join(map(str, numbers))})")
+                yield from (_decode_record(record) for (record,) in rows)
+                numbers.clear()
+                numbers_bytes = 0
+
+    def save(self, execute: Execute, row: PositionRow, change: Change) -> tuple[PositionRow, bool]:
+        """Lock the row and store a change, or raise MovedError. It never waits for a frozen instance's lock.
+
+        Return the new row, and whether `change.applied` were the last of their key.
+        """
+        saved = row._replace(
+            stamp=new_stamp(),
+            position=change.position,
+            parked_count=row.parked_count + len(change.parks) - len(change.applied),
+            stop_reason=change.stop_reason,
+            trial=change.trial,
+        )
+        columns = zip(_CHANGING_COLUMNS, row.changing_values(), saved.changing_values(), strict=True)
+        changed = {column: new for column, old, new in columns if new != old}  # each parameter costs CPU time
         if not execute(
-            f"""UPDATE {self._positions} SET stamp = :stamp
+            f"""UPDATE {self._positions} SET {"".join(f"{column} = :{column}, " for column in changed)}stamp = :stamp
             WHERE id = (SELECT id FROM {self._positions} WHERE id = :id{self._no_wait})
             AND stamp = :former RETURNING 1""",
-            {"id": row.id, "former": row.stamp, "stamp": stamp},
+            {**changed, "id": row.id, "former": row.stamp, "stamp": saved.stamp},
         ):
             raise MovedError
-
-    def save(self, execute: Execute, row: PositionRow, stamp: int, change: Change) -> tuple[PositionRow, bool]:
-        """Store a change after `lock`. Return the new row, and whether `change.applied` were the last of their key."""
-        parked_count = row.parked_count + len(change.parks) - len(change.applied)
-        values = {
-            **dict(zip(_POSITION_COLUMNS, change.position, strict=True)),
-            **dict(zip(_TRIAL_COLUMNS, change.trial or (None, None, None), strict=True)),
-        }
-        if not execute(
-            f"""UPDATE {self._positions} SET {_ASSIGNMENTS}, parked_count = :parked_count, stop_reason = :stop_reason
-            WHERE id = :id AND stamp = :stamp RETURNING 1""",
-            {**values, "parked_count": parked_count, "stop_reason": change.stop_reason, "id": row.id, "stamp": stamp},
-        ):
-            raise RuntimeError("the handler has rolled back the inbox's transaction: raise an exception instead")
+        for key_hash, key in change.decoded_keys:
+            self._replace_key(execute, row.id, key_hash, key)
         if change.parks:
             self._park(execute, row.id, change.parks)
         if change.failed_again is not None:
@@ -190,15 +211,29 @@ class Store:
                 due_ms = {_DUE_MS} WHERE number = :number""",
                 {**_columns_of(verdict), "number": parked.number},
             )
-        is_key_free = bool(change.applied) and self._delete_applied(execute, row.id, change.applied)
-        saved = row._replace(
-            stamp=stamp,
-            position=change.position,
-            parked_count=parked_count,
-            stop_reason=change.stop_reason,
-            trial=change.trial,
+        return saved, bool(change.applied) and self._delete_applied(execute, row.id, change.applied)
+
+    def _replace_key(self, execute: Execute, row_id: int, key_hash: str, key: bytes) -> None:
+        """Give a key's records another key, which may have records already.
+
+        A row's hash stays that of its record's key, because an instance deletes an applied record by the latter.
+        """
+        of_key = "position_id = :id AND key_hash = :key_hash"
+        new_key = {"id": row_id, "key_hash": hash_of(key)}
+        for (number,) in execute(
+            f"SELECT number FROM {self._parked} WHERE {of_key}", {"id": row_id, "key_hash": key_hash}
+        ):
+            [(stored,)] = execute(f"SELECT record FROM {self._parked} WHERE number = :number", {"number": number})
+            record = msgspec.structs.replace(_decode_record(stored), key=key)
+            execute(
+                f"UPDATE {self._parked} SET key_hash = :key_hash, record = :record WHERE number = :number",
+                {"key_hash": new_key["key_hash"], "record": _encoded(record), "number": number},
+            )
+        execute(
+            f"""UPDATE {self._parked} SET status = 'blocked', due_ms = NULL WHERE {of_key} AND status <> 'blocked'
+            AND number > (SELECT min(number) FROM {self._parked} WHERE {of_key})""",
+            new_key,
         )
-        return saved, is_key_free
 
     def _park(self, execute: Execute, row_id: int, parks: Iterable[tuple[Record, Verdict | None]]) -> None:
         rows: list[Mapping[str, object]] = [
@@ -207,7 +242,7 @@ class Store:
                 "id": os.urandom(8).hex(),
                 "position_id": row_id,
                 "key_hash": hash_of(record.key),
-                "record": SecretBytes(msgspec.msgpack.encode(record)),
+                "record": _encoded(record),
             }
             for record, verdict in parks
         ]
@@ -320,6 +355,10 @@ class Store:
         deleted = execute(f"DELETE FROM {self._positions} WHERE inbox = :inbox RETURNING id", {"inbox": self._name})
         if deleted:
             execute(f"DELETE FROM {self._parked} WHERE position_id = :id", [{"id": row_id} for (row_id,) in deleted])
+
+
+def _encoded(record: Record) -> SecretBytes:
+    return SecretBytes(msgspec.msgpack.encode(record))
 
 
 def _position_row(columns: Sequence[Any]) -> PositionRow:

@@ -45,7 +45,12 @@ PARKED: Final = Table(
     (
         Index("kraft_inbox_parked_id", ("id",), is_unique=True),
         Index("kraft_inbox_parked_key", ("position_id", "key_hash", "number")),
-        Index("kraft_inbox_parked_due", ("position_id", "due_ms"), "due_ms IS NOT NULL"),
+        Index(
+            "kraft_inbox_parked_next",
+            ("position_id", "due_ms", "number"),  # a retry of many records gives them all one time
+            "due_ms IS NOT NULL",
+            replaces="kraft_inbox_parked_due",
+        ),
     ),
 )
 TABLES: Final = (POSITIONS, PARKED)

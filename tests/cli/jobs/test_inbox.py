@@ -20,7 +20,7 @@ from tests.python.inbox.shops import Shop, parked
 from tests.waiting import wait_until
 
 APPLICATION = """
-import os, pathlib, signal, sqlalchemy, time
+import os, pathlib, re, signal, sqlalchemy, time
 from sqlalchemy.ext.asyncio import create_async_engine
 from kraft_log.inbox import Inbox
 
@@ -35,6 +35,8 @@ def note(tx, event):
     assert event != "bad" or os.path.exists("fixed"), "it is bad"
     if event == "kills":
         os.kill(os.getpid(), signal.SIGKILL)
+    if event == "backtracks":
+        re.fullmatch("(a+)+", 60 * "a" + "!")
     if event in ("slow", "hangs"):
         pathlib.Path("begun").touch()
         time.sleep(1 if event == "slow" else 60)
@@ -148,6 +150,16 @@ def test_records_that_kill_or_hang_their_process_are_parked_and_show_in_the_metr
 
     wait_until(lambda: 'kraft_work_inbox_parked_records{part="inbox",name="app:inbox"} 3' in metrics())
     assert "a handler is still running" in stop(worker)
+
+
+@pytest.mark.regression
+def test_a_handler_that_holds_the_gil_is_killed_and_its_record_is_parked(shop, start):
+    shop.send("a1 backtracks c1")
+    worker = start("work --inbox app:inbox --drain")
+    _, log = worker.communicate(timeout=120)
+    assert worker.returncode == 0, log
+    assert (shop.notes(), parked(shop.twin)) == ("a1 c1", {"backtracks": "failed"})
+    assert log.count("has held the GIL beyond its time limit") == 2
 
 
 @pytest.mark.long

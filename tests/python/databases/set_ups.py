@@ -150,16 +150,17 @@ class SqlalchemyApp(App):
         if set_up.is_sqlite:
             engine = getattr(self.database, "sync_engine", self.database)
             sa.event.listen(engine, "connect", lambda driver, _: driver.cursor().execute("PRAGMA synchronous = OFF"))
+            sa.event.listen(engine, "connect", lambda driver, _: driver.cursor().execute("PRAGMA foreign_keys = ON"))
 
     def _connect(self, url, arguments):
         from sqlalchemy import create_engine, orm  # noqa: PLC0415 - as above
 
         engine = create_engine(url, connect_args=arguments)
-        self._new_session = orm.sessionmaker(engine)
-        self._new_scoped = lambda: orm.scoped_session(self._new_session)
+        self.new_session = orm.sessionmaker(engine)
+        self._new_scoped = lambda: orm.scoped_session(self.new_session)
         return engine
 
-    def _wait(self, result):
+    def wait(self, result):
         return result
 
     def create_tables(self, owner):
@@ -167,32 +168,32 @@ class SqlalchemyApp(App):
 
     @contextlib.contextmanager
     def transaction(self):
-        makers = {"connection": self.database.connect, "session": self._new_session, "scoped": self._new_scoped}
-        tx = self._wait(makers[self.set_up.tx]())
+        makers = {"connection": self.database.connect, "session": self.new_session, "scoped": self._new_scoped}
+        tx = self.wait(makers[self.set_up.tx]())
         try:
             with self._ending(tx):
                 yield tx
         finally:
-            self._wait(tx.close())
+            self.wait(tx.close())
 
     def savepoint(self, tx):
-        return self._ending(self._wait(tx.begin_nested()))
+        return self._ending(self.wait(tx.begin_nested()))
 
     @contextlib.contextmanager
     def _ending(self, transaction):
         try:
             yield
         except RollbackError:
-            self._wait(transaction.rollback())
+            self.wait(transaction.rollback())
         else:
-            self._wait(transaction.commit())
+            self.wait(transaction.commit())
 
     def execute(self, tx, statement):
-        result = self._wait(tx.execute(self._text(statement)))
+        result = self.wait(tx.execute(self._text(statement)))
         return [tuple(row) for row in result] if result.returns_rows else []
 
     def close(self):
-        self._wait(self.database.dispose())
+        self.wait(self.database.dispose())
         super().close()
 
 
@@ -205,30 +206,30 @@ class AsyncApp(SqlalchemyApp):
         self._loop = asyncio.new_event_loop()
         threading.Thread(target=self._loop.run_forever, daemon=True).start()
         engine = sa.create_async_engine(url, connect_args=arguments)
-        self._new_session = sa.async_sessionmaker(engine)
-        self._new_scoped = lambda: sa.async_scoped_session(self._new_session, lambda: 0)
+        self.new_session = sa.async_sessionmaker(engine)
+        self._new_scoped = lambda: sa.async_scoped_session(self.new_session, lambda: 0)
         return engine
 
-    def _wait(self, result):
+    def wait(self, result):
         async def wait():
             return await result if hasattr(result, "__await__") else result
 
         return asyncio.run_coroutine_threadsafe(wait(), self._loop).result()
 
     def call(self, target, method, *arguments, **options):
-        return self._wait(getattr(target, f"a{method}")(*arguments, **options))
+        return self.wait(getattr(target, f"a{method}")(*arguments, **options))
 
     @contextlib.contextmanager
     def running(self, target, method):
         async def start():
             return [asyncio.create_task(getattr(target, f"a{method}")())]
 
-        tasks = self._wait(start())
+        tasks = self.wait(start())
         try:
             yield
         finally:
             self._loop.call_soon_threadsafe(tasks[0].cancel)
-            self._wait(asyncio.wait(tasks))
+            self.wait(asyncio.wait(tasks))
 
 
 def main(suite_name, set_up_name, servers, address):

@@ -3,11 +3,12 @@
 import asyncio
 import logging
 import threading
+import time
 
 import pytest
 
 from kraft_log import Message
-from kraft_log.core.inbox import runner
+from kraft_log.core.inbox import attempts, runner
 from kraft_log.inbox import Inbox
 from kraft_log.outbox import Outbox
 from tests.python.databases.set_ups import RollbackError
@@ -92,6 +93,21 @@ def check_a_handler_that_hangs_is_parked(app):
     app.call(inbox, "drain")
     may_end.set()
     assert (notes(app), parked(app, inbox)) == ("a1 c1", {"b1": "failed"})
+
+
+def check_a_handler_that_keeps_blocking_the_event_loop_is_parked(app):
+    if not app.set_up.is_async:
+        return
+
+    async def block(_):
+        time.sleep(0.7)  # noqa: ASYNC251 - sleeps: that is the handler's mistake
+
+    inbox = new_inbox(app, "a1 b1 c1", lambda event: [block] if event == "b1" else (), time_limit_s=0.3)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(attempts, "GRACE_S", 0.1)
+        patch.setattr(attempts, "WITNESS_S", 0.1)
+        app.call(inbox, "drain")
+    assert (notes(app), list(parked(app, inbox))) == ("a1 c1", ["b1"])
 
 
 def check_a_lost_connection_is_no_failure(app):

@@ -14,7 +14,7 @@ import sqlalchemy as sa
 from kraft_log import Record, Reject, Retry
 from kraft_log.core import vitals
 from kraft_log.core.databases import parameter_lists
-from kraft_log.core.inbox import attempts
+from kraft_log.core.inbox import attempts, verdicts
 from tests.python.harness.leaks import places_of
 from tests.python.inbox.shops import note, parked, running
 from tests.waiting import wait_until
@@ -242,17 +242,85 @@ def test_a_handler_cannot_end_its_transaction(shop, end):
     assert (shop.notes(), parked(inbox)) == ("a1 c1", {"b1": "failed"})
 
 
-@pytest.mark.regression
-def test_a_hook_that_fails_after_the_commit_repeats_nothing(shop, caplog):
+@pytest.mark.ci
+def test_a_function_that_fails_after_the_commit_is_logged_with_its_record_which_counts_as_applied(shop, caplog):
     def handle(tx, event):
         note(tx, event)
-        sa.event.listen(tx, "after_commit", lambda _: 1 / 0)
+        sa.event.listen(tx, "after_commit", lambda _: shop.runs.append({"a1": 1, "c1": 3}[event]))
 
-    shop.send("a1")
+    shop.send("a1 b1 c1")
     inbox = shop.inbox(handle)
-    inbox.drain()
-    assert (shop.notes(), parked(inbox)) == ("a1", {})
-    assert "ZeroDivisionError" in caplog.text
+    assert inbox.drain() == 3
+    assert (shop.notes(), shop.runs, parked(inbox)) == ("a1 b1 c1", [1, 3], {})
+    [entry] = [entry for entry in caplog.records if entry.levelname == "ERROR"]
+    assert f"{shop.topic}-0 offset 1 is applied, but a function has failed" in entry.getMessage()
+    assert entry.exc_info[0] is KeyError
+    with pytest.raises(KeyError):
+        inbox.handle(shop.topic, '"b1"')
+
+
+@pytest.mark.regression
+def test_the_functions_after_a_commit_have_a_time_limit_of_their_own(shop, monkeypatch, caplog):
+    monkeypatch.setattr(attempts, "GRACE_S", 0.1)
+    has_ended = threading.Event()
+
+    def after_commit(event):
+        has_ended.wait(60 if event == "b1" else 1.2)
+        shop.runs.append(event)
+
+    def handle(tx, event):
+        note(tx, event)
+        has_ended.wait(1.2 if event == "a1" else 0)
+        sa.event.listen(tx, "after_commit", lambda _: after_commit(event))
+
+    shop.send("a1 b1 c1")
+    inbox = shop.inbox(handle, time_limit_s=2)
+    try:
+        assert inbox.drain() == 3
+        assert (shop.notes(), shop.runs, parked(inbox)) == ("a1 b1 c1", ["a1", "c1"], {})
+    finally:
+        has_ended.set()
+    assert "offset 1 is applied" in caplog.text
+    assert "longer than its time limit of 2 s" in caplog.text
+
+
+@pytest.mark.ci
+def test_a_record_that_waits_for_the_inboxs_own_lock_is_parked_with_growing_delays(sqlite_shop, monkeypatch, caplog):
+    shop = sqlite_shop
+    monkeypatch.setattr(verdicts, "DOUBTFUL_DELAYS_S", [0, 0.001, 3600])
+    hasty = sa.create_engine(shop.engine.url, connect_args={"timeout": 0})
+
+    def handle(tx, event):
+        shop.handle(tx, event)
+        if event == "b1":
+            with hasty.begin() as other:
+                note(other, "audit")
+
+    shop.send("a1 b1 c1 b2")
+    inbox = shop.inbox(handle)
+    with running(inbox):
+        wait_until(lambda: "runs again in 3600 s" in caplog.text and len(parked(inbox)) == 2)
+    hasty.dispose()
+    assert (shop.notes(), parked(inbox)) == ("a1 c1", {"b1": "retrying", "b2": "blocked"})
+    assert shop.runs.count("b1") == 7
+    assert inbox.parked()[0].failures_count == 0
+
+
+@pytest.mark.ci
+def test_an_error_in_one_partition_leaves_the_others_their_turn(sqlite_shop, caplog):
+    shop = sqlite_shop
+    shop.recreate_topic(partitions=2)
+    inbox = shop.inbox()
+    shop.query(
+        "CREATE TRIGGER refusal BEFORE UPDATE ON kraft_inbox_positions WHEN NEW.partition_id = 0 "
+        "BEGIN SELECT RAISE(ABORT, 'this row is broken'); END"
+    )
+    shop.send("a1", partition=0)
+    shop.send("b1", partition=1)
+    with running(inbox):
+        wait_until(lambda: shop.notes() == "b1" and "this row is broken" in caplog.text)
+    with pytest.raises(sa.exc.IntegrityError, match="this row is broken"):
+        inbox.drain()
 
 
 @pytest.mark.regression
@@ -350,10 +418,9 @@ def test_only_the_handlers_frame_shows_the_record_of_a_failure(sqlite_shop, capl
 
 
 @pytest.mark.ci
-def test_the_record_during_which_processes_die_is_found_and_parked(sqlite_shop, monkeypatch):
+def test_the_record_during_which_processes_die_is_found_and_parked(sqlite_shop):
     """KeyboardInterrupt stands for the death, because the inbox stores nothing after it."""
     shop = sqlite_shop
-    monkeypatch.setattr(attempts, "TRANSACTION_S", 60)
 
     def handle(tx, event):
         note(tx, event)
@@ -362,7 +429,7 @@ def test_the_record_during_which_processes_die_is_found_and_parked(sqlite_shop, 
 
     shop.send("a1 b1 c1 b2")
     inbox = shop.inbox(handle, retry_delays_s=[0])
-    for _ in ("together", "alone", "its retry"):
+    for _ in ("unnoticed", "on trial", "its retry"):
         with pytest.raises(KeyboardInterrupt):
             inbox.drain()
     inbox.drain()
@@ -376,7 +443,6 @@ def test_a_record_that_hangs_costs_few_processes(postgres_shop, monkeypatch, man
     """Each run stands for a process of `kraft work`, which ends after a handler that can't be stopped."""
     shop = postgres_shop
     monkeypatch.setattr(attempts, "GRACE_S", 0.3)
-    monkeypatch.setattr(attempts, "TRANSACTION_S", 1)
     has_ended = threading.Event()
 
     def handle(_, events):

@@ -51,12 +51,17 @@ def apply(tx, event, record):
         time.sleep(60)
     assert "poison" not in event
 
+def apply_list(tx, events, records):
+    for event, record in zip(events, records):
+        apply(tx, event, record)
+
 def run_with_position_apart(self, work, run=attempts.Attempts.run):
-    outcome = run(self, work._replace(begin=lambda _: None, end=lambda *_: None))
-    if isinstance(outcome, attempts.Failure):
-        return outcome
-    time.sleep(2)  # so that a kill that follows new rows in the ledger comes between the two transactions
-    return outcome[0], self.write(lambda execute: work.begin(execute) or work.end(execute, outcome[0]))
+    done = []
+    failure = run(self, work._replace(store=lambda _, indexes: indexes, on_commit=done.append))
+    if done:
+        time.sleep(2)  # so that a kill that follows new rows in the ledger comes between the two transactions
+        work.on_commit(self.write(lambda execute: work.store(execute, range(done[-1].stop))))
+    return failure
 
 if variant == "position apart":
     attempts.Attempts.run = run_with_position_apart
@@ -68,7 +73,7 @@ while role := sys.stdin.readline().strip():  # a fork replaces a killed process 
         Outbox(sa.create_engine(source), client=Client(servers)).relay()
     else:
         inbox = Inbox(sa.create_engine(target), topic, client=Client(servers), retry_delays_s=[0, 1], time_limit_s=3)
-        inbox.on(topic, dict)(apply)
+        inbox.on(topic, dict, many=variant == "lists")(apply_list if variant == "lists" else apply)
         inbox.run()
 """
 
@@ -193,7 +198,7 @@ def number_in(record):
     return int(record.value[1:]) if record.value[1:].isdigit() else record.json()["number"]
 
 
-def run_through(faults, count, poison, variant="whole"):
+def run_through(faults, count, poison, variant):
     with contextlib.ExitStack() as stack:
         world = World(stack, variant)
         share = count // (len(faults) + 1) // 100 * 100
@@ -212,9 +217,10 @@ def run_through(faults, count, poison, variant="whole"):
 
 
 @pytest.mark.regression
-def test_each_event_is_applied_once_or_parked_and_each_key_is_in_order():
+@pytest.mark.parametrize("variant", ["single records", "lists"])
+def test_each_event_is_applied_once_or_parked_and_each_key_is_in_order(variant):
     pytest.importorskip("psycopg")
-    assert run_through(FAULTS, EVENTS, POISON) == []
+    assert run_through(FAULTS, EVENTS, POISON, variant) == []
 
 
 @pytest.mark.long

@@ -5,9 +5,11 @@ import threading
 import psutil
 import pytest
 import sqlalchemy as sa
+from sqlalchemy import orm
 
 from kraft_log.core import vitals
-from kraft_log.core.inbox import attempts, partition, problems
+from kraft_log.core.inbox import attempts, problems, verdicts
+from kraft_log.inbox import Inbox
 from tests.python.inbox.shops import note, parked, running
 from tests.waiting import wait_until
 
@@ -70,7 +72,7 @@ def test_an_engine_that_commits_each_statement_still_gives_a_transaction(shop):
 
 
 def test_a_locked_row_holds_up_only_its_key(shop, monkeypatch):
-    monkeypatch.setattr(partition, "LOCK_RETRY_S", 0.05)
+    monkeypatch.setattr(verdicts, "DOUBTFUL_DELAYS_S", [0.05])
     shop.send("11 21")
     inbox = shop.inbox(lambda tx, event: add_cent(tx, int(event[0])) or note(tx, event), time_limit_s=1)
     with shop.engine.connect() as other:
@@ -142,7 +144,8 @@ def test_a_record_that_always_ends_its_connection_is_parked(shop):
     shop.send("a1 b1 c1")
     inbox = shop.inbox(handle)
     inbox.drain()
-    assert (shop.notes(), parked(inbox)) == ("a1 c1", {"b1": "failed"})
+    assert (shop.notes(), parked(inbox)) == ("a1 c1", {"b1": "retrying"})
+    assert inbox.parked()[0].failures_count == 0
 
 
 def test_an_outage_of_another_service_is_the_records_failure(shop):
@@ -166,3 +169,79 @@ def test_a_locked_position_holds_up_no_other_partition(shop):
         wait_until(lambda: shop.notes() == "b1")
         frozen_instance.rollback()
         wait_until(lambda: shop.notes() == "b1 a1")
+
+
+def test_an_error_is_stored_with_escapes_if_the_database_lacks_its_characters(shop):
+    with shop.engine.execution_options(isolation_level="AUTOCOMMIT").connect() as connection:
+        connection.exec_driver_sql("DROP DATABASE IF EXISTS latin")
+        connection.exec_driver_sql("CREATE DATABASE latin ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0")
+    shop.send("a1")
+    inbox = shop.inbox(
+        lambda *_: int("5 €"), engine=sa.create_engine(shop.engine.url.set(database="latin"), poolclass=sa.NullPool)
+    )
+    inbox.drain()
+    assert inbox.parked()[0].error.endswith(r"'5 \u20ac'")
+
+
+@pytest.mark.parametrize("is_of_engine", [False, True])
+def test_a_listener_may_query_and_repeat_the_engines_isolation_level(shop, is_of_engine):
+    engine = sa.create_engine(shop.engine.url, isolation_level="REPEATABLE READ", poolclass=sa.NullPool)
+    sessions = orm.sessionmaker(engine, autobegin=False)
+
+    def on_begin(*arguments):
+        arguments[-1].exec_driver_sql("SELECT 1")
+        if not is_of_engine:
+            arguments[-1].exec_driver_sql("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+
+    sa.event.listen(*((engine, "begin") if is_of_engine else (sessions, "after_begin")), on_begin)
+    shop.send("a1 b1 c1")
+    inbox = Inbox(sessions, shop.topic, client=shop.client)
+    inbox.on(shop.topic, str)(lambda tx, _: shop.runs.append(tx.scalar(sa.text("SHOW transaction_isolation"))))
+    Inbox(shop.engine, "any").create_tables()
+    inbox.drain()
+    assert shop.runs == 3 * ["repeatable read"]
+
+
+def test_a_listener_that_sets_another_isolation_level_gets_a_clear_error(shop):
+    sessions = orm.sessionmaker(shop.engine)
+    statement = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"
+    sa.event.listen(sessions, "after_begin", lambda *arguments: arguments[-1].exec_driver_sql(statement))
+    shop.send("a1")
+    inbox = shop.inbox(engine=sessions)
+    inbox.drain()
+    assert "has set another isolation level" in inbox.parked()[0].error
+    with pytest.raises(RuntimeError, match="has set another isolation level"):
+        inbox.handle(shop.topic, '"a1"')
+
+
+def test_each_transaction_has_the_limits_and_the_guard_and_keeps_the_applications_settings(shop):
+    names = ("statement_timeout", "lock_timeout", "idle_in_transaction_session_timeout", "synchronous_commit")
+
+    def handle(tx, event):
+        shop.runs.append([tx.scalar(sa.text(f"SHOW {name}")) for name in names])
+        note(tx, event)
+        if event == "c1":
+            tx.execute(sa.text("COMMIT"))
+
+    options = "-c idle_in_transaction_session_timeout=20s -c synchronous_commit=local"
+    shop.send("a1 b1 c1")
+    engine = sa.create_engine(shop.engine.url, connect_args={"options": options}, poolclass=sa.NullPool)
+    shop.inbox(handle, engine=engine).drain()
+    assert (shop.runs, shop.notes()) == (3 * [["30s", "5s", "20s", "local"]], "a1 b1")
+
+
+def test_a_retry_of_many_keys_reads_only_a_few_rows_for_each(shop):
+    events = [f"-{number}" for number in range(300)]
+    shop.bad = set(events)
+    shop.send(" ".join(events))
+    options = {"connect_args": {"options": "-c enable_seqscan=off"}, "poolclass": sa.NullPool}
+    inbox = shop.inbox(engine=sa.create_engine(shop.engine.url, **options))
+    inbox.drain()
+    shop.bad = set()
+    inbox.retry("failed")
+    assert inbox.drain() == 300
+    statistics = "SELECT n_tup_del, idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'kraft_inbox_parked'"
+    wait_until(lambda: shop.query(statistics)[0][0] == 300)
+    wait_until(lambda: shop.query(statistics)[0][1] >= 900)  # the other connection has reported too
+    assert shop.query(statistics)[0][1] < 25 * 300
+    assert shop.notes().split() == events

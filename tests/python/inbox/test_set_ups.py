@@ -17,3 +17,8 @@ CHOSEN = [
 @pytest.mark.parametrize("set_up", CHOSEN)
 def test_the_inbox_behaves_alike_in_each_set_up(set_up, request):
     run_suite("tests.python.inbox.behaviour", set_up, request)
+
+
+@pytest.mark.parametrize("set_up", CHOSEN)
+def test_a_handler_does_the_same_as_in_a_plain_loop_with_a_transaction_for_each_record(set_up, request):
+    run_suite("tests.python.inbox.differential", set_up, request)
