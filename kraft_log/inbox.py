@@ -30,7 +30,9 @@ from kraft_log.core.databases.database import in_thread
 from kraft_log.core.databases.dialects import check_dialect
 from kraft_log.core.databases.own_connection import OwnConnection
 from kraft_log.core.databases.places import Place
+from kraft_log.core.inbox import moves
 from kraft_log.core.inbox.attempts import Attempts
+from kraft_log.core.inbox.group_reads import read_commits
 from kraft_log.core.inbox.handlers import Handler
 from kraft_log.core.inbox.runner import Plan, Runner, why_stopped
 from kraft_log.core.inbox.series import Work
@@ -50,6 +52,7 @@ if TYPE_CHECKING:
     import sqlalchemy
 
     from kraft_log.core.databases.database import Execute
+    from kraft_log.core.inbox.store import PositionRow
     from kraft_log.core.queues.worker import Stop
 
 __all__ = ["Inbox", "InboxStatus", "ParkedRecord", "add_tables", "tables_sql"]
@@ -107,7 +110,14 @@ class Inbox:
     def __repr__(self) -> str:
         return f"<Inbox {self._plan.name}>"
 
-    def on(self, topic: str, model: Any = Any, *, many: bool = False) -> Callable[[F], F]:
+    def on(
+        self,
+        topic: str,
+        model: Any = Any,
+        *,
+        many: bool = False,
+        start: Literal["earliest", "latest", "group"] | None = None,
+    ) -> Callable[[F], F]:
         """Return a decorator that makes a function the handler of a topic. The function stays as it is.
 
         The handler gets the transaction and the event: a `Session`, an `AsyncSession` or Django's connection, and the
@@ -116,12 +126,18 @@ class Inbox:
 
         Each call has its own transaction. With `many`, a call gets a list of up to 500 events of one partition, and a
         list of their records, which is much faster.
+
+        `start` says where the topic begins if it is new to the inbox: at its earliest records, behind its present ones,
+        or at the offsets of the inbox's group. Without it, the topic begins at its earliest records, but a partition
+        stops if a consumer has committed an offset in it.
         """
         if not topic or not isinstance(topic, str):
             raise TypeError(f"on needs the name of a topic, as in @inbox.on('orders', Order), not {topic!r}")
+        if start not in (None, "earliest", "latest", "group"):
+            raise ValueError(f"start must be 'earliest', 'latest' or 'group', not {start!r}")
 
         def register(function: F) -> F:
-            handler = Handler(function, model, takes_list=many, is_async=self._database.is_async)
+            handler = Handler(function, model, start, takes_list=many, is_async=self._database.is_async)
             if topic in self._handlers:
                 raise ValueError(
                     f"the inbox {self._plan.name} has a handler for {topic} already: give one handler a union of events"
@@ -132,7 +148,7 @@ class Inbox:
         return register
 
     def create_tables(self) -> None:
-        """Create the tables of all inboxes unless they exist. With migrations, use `add_tables` or `tables_sql`."""
+        """Create the tables of all inboxes, or upgrade those of an earlier release. A migration uses `tables_sql`."""
         tables.create_missing(TABLES, self._database, self._place.prefix(self._database.read))
 
     async def acreate_tables(self) -> None:
@@ -157,7 +173,7 @@ class Inbox:
         """Apply the records that the topics have now and the retries that are due, and return their number. For tests.
 
         A handler's exception is logged, and its record is parked. The call raises the error of an outage, and
-        RuntimeError if a partition has stopped.
+        RuntimeError if a partition has stopped, or if the group keeps a consumer or an instance of another database.
         """
         return self._run(threading.Event(), drain=True).applied_count
 
@@ -241,41 +257,79 @@ class Inbox:
         return await in_thread(self._database, lambda: self.drop(records))
 
     def resume(
-        self, at: Literal["stored", "oldest"] | int, *, topic: str | None = None, partition: int | None = None
+        self, at: Literal["stored", "oldest", "group"] | int, *, topic: str | None = None, partition: int | None = None
     ) -> int:
-        """Let the partitions continue whose position no longer applies to their log, and return their number.
+        """Let the partitions continue that have stopped for a choice, and return their number. Parked records stay.
 
-        `"stored"` keeps each offset, and skips the log's earlier records. `"oldest"` applies every record that the log
-        has, also those that were applied before. An offset needs `topic` and `partition`, and also moves a partition
-        that has not stopped. Parked records stay.
+        `"stored"` keeps each offset, and skips the log's earlier records. It raises RuntimeError for a log that has
+        lost records which were read. `"oldest"` applies every record that the log has, also those that were applied
+        before. `"group"` continues behind a consumer that has committed beyond the position.
+
+        An offset needs `topic` and `partition`, and also moves a partition that has not stopped. It raises LookupError
+        if the inbox has no position there. Afterwards each record adds its outbox rows, also if it has done so before.
         """
-        if at not in ("stored", "oldest") and not (type(at) is int and 0 <= at <= _OFFSET_MAX):
-            raise ValueError(f"at must be 'stored', 'oldest' or an offset, not {at!r}")
+        if at not in ("stored", "oldest", "group") and not (type(at) is int and 0 <= at <= _OFFSET_MAX):
+            raise ValueError(f"at must be 'stored', 'oldest', 'group' or an offset, not {at!r}")
         if (isinstance(at, int) and partition is None) or (partition is not None and topic is None):
             raise ValueError("an offset needs its partition, and a partition needs its topic")
-        return self._write(functools.partial(self._store().resume, at=at, topic=topic, partition=partition))
+        store = self._store()
+        store.check_tables(self._database.read)
+        commits = run(read_commits(self._client._parts.session, self._plan.name)) if at == "group" else {}
+        wanted = moves.Resumption(at, topic, partition, commits)
+        return self._write(lambda execute: moves.resume(store, execute, wanted))
 
     async def aresume(
-        self, at: Literal["stored", "oldest"] | int, *, topic: str | None = None, partition: int | None = None
+        self, at: Literal["stored", "oldest", "group"] | int, *, topic: str | None = None, partition: int | None = None
     ) -> int:
         """Do the same as `resume`."""
         return await in_thread(self._database, lambda: self.resume(at, topic=topic, partition=partition))
 
-    def reset(self, tx: object = None) -> None:
-        """Delete the inbox's positions and parked records, so that it applies all records again from the oldest.
+    def reset(self, tx: object = None, *, accept_loss: bool = False, resend: bool = False) -> None:
+        """Delete the parked records, and apply all records again from the offsets at which the inbox first began.
 
         To rebuild a projection, pass the transaction `tx` in which you then empty its tables. Instances may keep
         running meanwhile.
+
+        An inbox that has positions asks the cluster. It raises RuntimeError and changes nothing if some of these
+        records are gone, unless you `accept_loss`. The records that were applied add no outbox rows again, unless you
+        ask for that with `resend`.
         """
         if tx is None:
-            self._write(self._store().reset)
-            return
-        link = link_of(tx, self._database)
-        Store(self._plan.name, link.dialect, self._place.prefix_for(link)).reset(link.execute)
+            store = self._store()
+            store.check_tables(self._database.read)
+            wanted = self._survey(store.rows(self._database.read), accept_loss=accept_loss, resend=resend)
+            self._write(lambda execute: moves.reset(store, execute, wanted))
+        else:
+            self._reset_in(tx, self._survey(self._rows_in(tx), accept_loss=accept_loss, resend=resend))
 
-    async def areset(self, tx: object = None) -> None:
+    async def areset(self, tx: object = None, *, accept_loss: bool = False, resend: bool = False) -> None:
         """Do the same as `reset`."""
-        await (in_thread(self._database, self.reset) if tx is None else with_blocking(tx, self.reset))
+        if tx is None:
+            await in_thread(self._database, lambda: self.reset(accept_loss=accept_loss, resend=resend))
+            return
+        rows = await with_blocking(tx, self._rows_in)
+        wanted = await in_thread(self._database, lambda: self._survey(rows, accept_loss=accept_loss, resend=resend))
+        await with_blocking(tx, lambda blocking: self._reset_in(blocking, wanted))
+
+    def _rows_in(self, tx: object) -> list[PositionRow]:
+        store, execute = self._store_in(tx)
+        if self._database.dialect == "postgresql":  # SQLite waits for its lock only in a transaction that has not read
+            store.check_tables(execute)
+        store.facts.lock(execute)
+        return store.rows(execute)
+
+    def _survey(self, rows: list[PositionRow], *, accept_loss: bool, resend: bool) -> moves.Reset:
+        survey = moves.Survey({}, {}, {})
+        if topics := moves.topics_to_survey(rows, self._handlers):
+            survey = run(moves.survey(self._client._parts.session, self._plan.name, topics, rows))
+        return moves.Reset(survey, accept_loss, resend)
+
+    def _reset_in(self, tx: object, wanted: moves.Reset) -> None:
+        moves.reset(*self._store_in(tx), wanted)
+
+    def _store_in(self, tx: object) -> tuple[Store, Execute]:
+        link = link_of(tx, self._database)
+        return Store(self._plan.name, link.dialect, self._place.prefix_for(link)), link.execute
 
     def _store(self) -> Store:
         return Store(self._plan.name, self._database.dialect, self._place.prefix(self._database.read))
@@ -366,7 +420,7 @@ class ParkedRecord(Struct, frozen=True):
 
 
 def tables_sql(dialect: Literal["postgresql", "sqlite"]) -> str:
-    """Return the SQL that creates the inbox's tables, for a migration."""
+    """Return the SQL that creates the inbox's tables or upgrades those of an earlier release. It can be repeated."""
     return "".join(f"{statement};\n" for statement in tables.create_statements(TABLES, check_dialect(dialect)))
 
 

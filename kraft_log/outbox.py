@@ -124,6 +124,7 @@ class Outbox:
         *,
         key: object = None,
         headers: Mapping[str, object] | None = None,
+        partition: int | None = None,
         delay_s: float | dt.timedelta | None = None,
         at: dt.datetime | None = None,
         schema: bool | str = False,
@@ -131,8 +132,8 @@ class Outbox:
     ) -> str:
         """Insert a record as a row in your transaction `tx`, without contacting the cluster, and return the row's id.
 
-        `tx` is a session or connection of SQLAlchemy, or `django.db.connection`. The value, key and headers are
-        converted as in `Client.send`. The record also gets the row's id as the header `__outbox.id`.
+        `tx` is a session or connection of SQLAlchemy, or `django.db.connection`. The value, key, headers and
+        partition mean the same as in `Client.send`. The record also gets the row's id as the header `__outbox.id`.
 
         The row goes into this outbox's table, whatever the `search_path` of `tx`. Raises ValueError if `tx` is in
         another database, and RuntimeError if the row would survive its rollback. A session is not flushed.
@@ -143,7 +144,7 @@ class Outbox:
         Without `schema_version`, the relay then chooses the version as `Client.send` does. A row that its schema
         refuses is tried again when the subject gets a new version.
         """
-        row = _new_row(topic, Message(value, key, headers), delay_s, at, schema, schema_version)
+        row = _new_row(topic, Message(value, key, headers, partition), delay_s, at, schema, schema_version)
         row.insert(tx, self._store.place)
         return row.id
 
@@ -155,13 +156,14 @@ class Outbox:
         *,
         key: object = None,
         headers: Mapping[str, object] | None = None,
+        partition: int | None = None,
         delay_s: float | dt.timedelta | None = None,
         at: dt.datetime | None = None,
         schema: bool | str = False,
         schema_version: int | None = None,
     ) -> str:
         """Do the same as `send`."""
-        row = _new_row(topic, Message(value, key, headers), delay_s, at, schema, schema_version)
+        row = _new_row(topic, Message(value, key, headers, partition), delay_s, at, schema, schema_version)
         await row.ainsert(tx, self._store.place)
         return row.id
 

@@ -10,6 +10,8 @@ from typing import Any, Final, TypeVar
 import click
 import msgspec
 
+from cli.client.http_client import HttpClient
+from cli.jobs.function_environment import function_environment
 from cli.jobs.function_host import HostOptions, InboxCall, InboxResult, Unusable, host_command, read_messages
 from cli.jobs.object_names import is_object_name
 from cli.terminal.failure import ExitCode, Failure
@@ -28,8 +30,8 @@ COMMANDS: Final = {
     "parked": (f"{_HERE}:parked", "List an inbox's parked records with their errors."),
     "retry": (f"{_HERE}:retry", "Run parked records again."),
     "drop": (f"{_HERE}:drop", "Delete parked records without applying them."),
-    "resume": (f"{_HERE}:resume", "Continue partitions whose position no longer applies."),
-    "reset": (f"{_HERE}:reset", "Begin again with the oldest records."),
+    "resume": (f"{_HERE}:resume", "Continue partitions that have stopped."),
+    "reset": (f"{_HERE}:reset", "Apply all records again, to rebuild a projection."),
 }
 _COLUMNS: Final[Columns[dict[str, Any]]] = (
     Column("ID", lambda row: row["id"]),
@@ -42,6 +44,11 @@ _COLUMNS: Final[Columns[dict[str, Any]]] = (
     Column("VALUE", lambda row: row["value"], wide=True),
     Column("ERROR", lambda row: row["error"]),
 )
+_RISKS: Final = {
+    "stored": "the stored offsets? Earlier records of their logs are skipped.",
+    "oldest": "their oldest records? Records that were applied before are applied again.",
+    "group": "the offsets of the group? The records before them are skipped.",
+}
 _inbox_argument: Final = click.argument("name", metavar="MODULE:INBOX")
 _ids_argument: Final = click.argument("ids", metavar="[ID...]", nargs=-1)
 
@@ -50,7 +57,8 @@ _ids_argument: Final = click.argument("ids", metavar="[ID...]", nargs=-1)
 def inbox() -> None:
     """Manage the parked records and the positions of a kraft_log.inbox.Inbox, which kraft work --inbox runs.
 
-    These commands import the inbox from the working directory, and use its database. They do not contact the cluster.
+    These commands import the inbox from the working directory, and use its database. Only reset and resume --at group
+    also contact the cluster.
     """
 
 
@@ -118,24 +126,24 @@ def drop(*, name: str, ids: tuple[str, ...], failed: bool) -> None:
 
 @command(needs={"--partition": "--topic"})
 @_inbox_argument
-@click.option("--at", required=True, metavar="WHERE", help="Continue at stored, at oldest, or at an offset.")
+@click.option("--at", required=True, metavar="WHERE", help="Continue at stored, oldest, group, or an offset.")
 @click.option("--topic", metavar="TOPIC", help="Continue only this topic.")
 @click.option("-p", "--partition", type=click.IntRange(min=0), metavar="N", help="Continue only this partition.")
 def resume(*, name: str, at: str, topic: str | None, partition: int | None) -> None:
-    """Continue the partitions that have stopped, because their topic was recreated or restored, or has lost records.
+    """Continue the partitions that have stopped. kraft inbox status shows why, and names the options that fit.
 
     --at stored keeps each offset, and skips the log's earlier records. --at oldest applies every record that the log
-    has, also those that were applied before. An offset needs --topic and --partition, and also moves a partition that
-    has not stopped.
+    has, also those that were applied before. --at group continues behind a consumer of the inbox's group. An offset
+    needs --topic and --partition, and also moves a partition that has not stopped.
+
+    Afterwards each record adds its outbox rows, also if it has done so before.
     """
     is_offset = at.isascii() and at.isdecimal() and len(at) < 19
-    if not is_offset and at not in ("stored", "oldest"):
-        raise click.UsageError(f"--at {printable(at)}: expected stored, oldest or an offset.")
+    if not is_offset and at not in _RISKS:
+        raise click.UsageError(f"--at {printable(at)}: expected stored, oldest, group or an offset.")
     if is_offset and partition is None:
         raise click.UsageError("An offset needs --topic and --partition.")
-    risks = {"stored": "the stored offsets? Earlier records of their logs are skipped."}
-    risks["oldest"] = "their oldest records? Records that were applied before are applied again."
-    where = risks.get(at, f"offset {at}? That skips or repeats the records in between.")
+    where = _RISKS.get(at, f"offset {at}? That skips or repeats the records in between.")
     current().confirm(f"Continue the partitions of {printable(name)} at {where}")
     resumed_count = _call(name, int, "resume", at=int(at) if is_offset else at, topic=topic, partition=partition)
     print_document(current(), {"resumed_count": resumed_count}, [f"Resumed {count(resumed_count, 'partition')}."])
@@ -143,14 +151,17 @@ def resume(*, name: str, at: str, topic: str | None, partition: int | None) -> N
 
 @command()
 @_inbox_argument
-def reset(*, name: str) -> None:
-    """Delete an inbox's positions and parked records, so that it applies all records again from the oldest.
+@click.option("--accept-loss", is_flag=True, help="Reset although the topics no longer have all records.")
+@click.option("--resend", is_flag=True, help="Let the records that were applied add their outbox rows again.")
+def reset(*, name: str, accept_loss: bool, resend: bool) -> None:
+    """Delete an inbox's parked records, and apply all records again from the offsets at which it first began.
 
-    To rebuild a projection, stop the inbox's instances and empty the projection's tables first.
+    To rebuild a projection, stop the inbox's instances, run this command, and only then empty the projection's tables.
+    The command changes nothing if the topics no longer have all these records.
     """
     current().confirm(f"Reset {printable(name)}? It loses its parked records, and applies all records again.")
-    _call(name, type(None), "reset")
-    print_document(current(), {"is_reset": True}, ["The inbox begins again with the oldest records."])
+    _call(name, type(None), "reset", accept_loss=accept_loss, resend=resend)
+    print_document(current(), {"is_reset": True}, ["The inbox begins again where it first began."])
 
 
 def _chosen(ids: tuple[str, ...], *, failed: bool) -> str | list[str]:
@@ -185,12 +196,13 @@ def _call(name: str, result_type: type[T], method: str, **keywords: object) -> T
     if not is_object_name(name):
         raise click.UsageError(f"{name}: expected module:inbox, such as app.billing:inbox for app/billing.py.")
     options = HostOptions(runs_inbox=True, inbox_call=InboxCall(method, keywords))
+    environment = function_environment(current(), lambda: HttpClient.of(current()).servers)
     link, other_end = socket.socketpair()
     with link:
         with other_end:
             arguments = host_command(name, other_end.fileno(), options)
             # What the application prints must not get into the command's JSON.
-            process = subprocess.Popen(arguments, pass_fds=[other_end.fileno()], stdout=2)  # noqa: S603 - our own program
+            process = subprocess.Popen(arguments, env=environment, pass_fds=[other_end.fileno()], stdout=2)  # noqa: S603 - our own program
         with process:
             message = next((messages[0] for messages in read_messages(link) if messages), None)
     if isinstance(message, InboxResult):

@@ -2,11 +2,9 @@
 
 import contextlib
 import math
-import os
 import shutil
 from collections.abc import Iterator
 from functools import partial
-from pathlib import Path
 from typing import Final
 
 import click
@@ -18,6 +16,7 @@ from cli.client.node_servers import add_nodes
 from cli.completion import complete_groups, complete_topics
 from cli.jobs.command_handler import CommandHandler
 from cli.jobs.first_process import fork_if_first_process
+from cli.jobs.function_environment import function_environment
 from cli.jobs.function_host import HostOptions, Service
 from cli.jobs.function_process import Call, keep_process
 from cli.jobs.health import Part
@@ -25,10 +24,8 @@ from cli.jobs.object_names import is_object_name
 from cli.jobs.worker_pool import WorkerPool
 from cli.jobs.worker_sessions import ClusterAccess, WorkerSession, access_of
 from cli.terminal.failure import ExitCode, Failure
-from cli.terminal.invocation import Invocation, KraftCommand, command, current, seconds
+from cli.terminal.invocation import KraftCommand, command, current, seconds
 from kraft_log.core import vitals
-from kraft_log.core.access.addresses import exact_address_text
-from kraft_log.core.access.settings import Settings
 from kraft_log.core.queues.worker import WorkOrder
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.blocking_runtime import run
@@ -237,7 +234,7 @@ def work(
     order = WorkOrder(topics, group_id, slots, drain, schema=decode, time_limit_s=time_limit_s, accept_late=accept_late)
     access = access_of(client, brokers[0]["cluster_id"] if brokers else None, invocation.timeout_s)
     pool = WorkerPool(invocation, access, order, stop_timeout_s=stop_timeout_s or math.inf)
-    environment = _function_environment(invocation, access.settings)
+    environment = function_environment(invocation, lambda: access.settings.servers)
     options = HostOptions(
         runs_tasks=queue is not None,
         slots_count=slots,
@@ -301,22 +298,6 @@ def _watched(
     with serving(pool.health, address) as port, vitals.probing(None, ask_cluster):
         pool.notices.print(f"serving /healthz and /metrics at port {port}")
         yield
-
-
-def _function_environment(invocation: Invocation, settings: Settings) -> dict[bytes, bytes]:
-    """Return an environment in which a `Client()` of the function finds the cluster that the options have chosen."""
-    is_typed = "bootstrap_servers" in invocation.typed or invocation.data_directory is not None
-    urls = map(exact_address_text, settings.servers)
-    token_file = invocation.token_file and Path(invocation.token_file).absolute()  # the function may change its folder
-    chosen = {
-        b"KRAFT_BOOTSTRAP_SERVER": ",".join(urls) if is_typed else None,
-        b"KRAFT_DATA_DIR": None if "bootstrap_servers" in invocation.typed else invocation.data_directory,
-        b"KRAFT_USER": "" if "token_file" in invocation.typed else invocation.user,
-        b"KRAFT_TOKEN_FILE": token_file,
-        b"KRAFT_PASSWORD_FILE": invocation.password_file,
-        b"KRAFT_COMMAND_CONFIG": invocation.command_config,
-    }
-    return os.environb | {name: os.fsencode(text) for name, text in chosen.items() if text is not None}
 
 
 def _check_command(arguments: list[str], processes_count: int | None, jobs_max: int | None) -> None:

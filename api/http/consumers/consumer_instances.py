@@ -82,11 +82,15 @@ class InstanceOffsets(Struct, forbid_unknown_fields=True, omit_defaults=True):
     offsets: Annotated[list[InstanceOffset], Meta(max_length=OFFSETS_MAX)]
 
 
+class _LastOffset(InstanceOffset):
+    offset: Annotated[int, Meta(ge=-1, le=MAX_INT64)]
+
+
 class _Commit(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """The body of a commit in any dialect. The OpenAPI document has only Kraft's form, `InstanceOffsets`."""
 
-    offsets: Annotated[list[InstanceOffset], Meta(max_length=OFFSETS_MAX)] | UnsetType = UNSET
-    partitions: Annotated[list[InstanceOffset], Meta(max_length=OFFSETS_MAX)] | UnsetType = UNSET
+    offsets: Annotated[list[_LastOffset], Meta(max_length=OFFSETS_MAX)] | UnsetType = UNSET
+    partitions: Annotated[list[_LastOffset], Meta(max_length=OFFSETS_MAX)] | UnsetType = UNSET
 
 
 _commit_decoder: Final = json.Decoder(_Commit)
@@ -521,9 +525,10 @@ async def post_end(received: GroupRequest, instance: ConsumerInstance, body: Ins
 async def post_offsets(request: web.Request, query: CommitQuery) -> web.StreamResponse:
     """Commit the records that an instance has processed.
 
-    `offset` names the last processed record, so the group continues at the next record. Without a body, the request
-    commits all records that the instance has returned. For the clients of a REST proxy, `http.proxy.dialect` can change
-    the meaning of `offset`, and the dialect `confluent` responds with 200 and an empty list.
+    `offset` names the last processed record, so the group continues at the next record, and after -1 at offset 0.
+    Without a body, the request commits all records that the instance has returned. For the clients of a REST proxy,
+    `http.proxy.dialect` can change the meaning of `offset`, and the dialect `confluent` responds with 200 and an empty
+    list.
     """
     return await at_instance(request, partial(_commit, query), query=query)
 
@@ -554,6 +559,8 @@ async def _offsets_to_commit(received: GroupRequest, dialect: Dialect) -> dict[T
         if len(metadata.encode()) > metadata_bytes_max:
             raise bad_request(f"metadata of {given.topic}-{given.partition} is above {metadata_bytes_max} bytes")
         next_offset = given.offset if dialect.commits_next_offset else min(given.offset + 1, MAX_INT64)
+        if next_offset < 0:
+            raise bad_request(f"offset of {given.topic}-{given.partition} names the next record, and can't be negative")
         offsets[partition] = CommittedOffset(next_offset, metadata=metadata)
     # Let other requests run first, because the coordinator handles all offsets without a pause.
     await pause()

@@ -90,6 +90,7 @@ class PartitionColumns(Struct, gc=False):
     next_offset: int = -1
     high_watermark: int = -1
     last_stable_offset: int = -1
+    log_start_offset: int = -1
     error_code: int | None = None
     message: str = ""
     cause: str | None = None

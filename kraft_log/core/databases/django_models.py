@@ -32,16 +32,26 @@ def model_operations(tables: tuple[Table, ...]) -> list[Any]:
 
 def tables_operation(tables: tuple[Table, ...], *, is_upgrade: bool) -> Any:
     """Return the operation that creates or upgrades the tables. An earlier release works with upgraded tables."""
+    return _CreateTables(tables, is_upgrade=is_upgrade)
 
-    def run(editor: Any, statements_of: Any) -> None:
-        if editor.connection.vendor in NOW_MS:
-            for statement in statements_of(tables, editor.connection.vendor):
-                editor.execute(statement, None)
 
-    return migrations.RunPython(
-        lambda _, editor: run(editor, create_statements),
-        migrations.RunPython.noop if is_upgrade else lambda _, editor: run(editor, drop_statements),
-    )
+class _CreateTables(migrations.RunSQL):
+    """It chooses its statements by the kind of database. Unlike those of `RunPython`, `sqlmigrate` prints them."""
+
+    def __init__(self, tables: tuple[Table, ...], *, is_upgrade: bool) -> None:
+        super().__init__([], [])
+        self._tables = tables
+        self._is_upgrade = is_upgrade
+
+    def database_forwards(self, app_label: str, schema_editor: Any, *states: Any) -> None:
+        if (vendor := schema_editor.connection.vendor) in NOW_MS:
+            creation = migrations.RunSQL(create_statements(self._tables, vendor))
+            creation.database_forwards(app_label, schema_editor, *states)
+
+    def database_backwards(self, app_label: str, schema_editor: Any, *states: Any) -> None:
+        if (vendor := schema_editor.connection.vendor) in NOW_MS and not self._is_upgrade:
+            removal = migrations.RunSQL(drop_statements(self._tables, vendor))
+            removal.database_forwards(app_label, schema_editor, *states)
 
 
 class _CreateModel(migrations.CreateModel):

@@ -13,11 +13,15 @@ from kraft_log.records import Record
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from kraft_log.core.inbox.beginnings import Start
+
 _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 
 
 class Handler:
-    def __init__(self, function: Callable[..., object], model: Any, *, takes_list: bool, is_async: bool) -> None:
+    def __init__(
+        self, function: Callable[..., object], model: Any, start: Start | None, *, takes_list: bool, is_async: bool
+    ) -> None:
         """Raise TypeError for a function or a model with which every record would fail."""
         _check_kind(function, is_async=is_async)
         signature = signature_of(function, follow_wrapped=False)
@@ -28,6 +32,7 @@ class Handler:
         except TypeError:
             raise TypeError("a handler must take (tx, event), or (tx, event, record)") from None
         decoder_of(model)
+        self.start = start
         self.takes_list = takes_list
         self._function = function
         self._model = model

@@ -2,19 +2,24 @@
 
 The group shares out the partitions, and gets each stored offset as a commit, so that it shows the lag. Two instances
 that both believe to have a partition only waste work (P9).
+
+Invariant (P10): an instance does not begin while the group has a consumer, or an instance of another database. So the
+commits that it reads are that consumer's last ones.
 """
 
 from __future__ import annotations
 
 import contextlib
+import math
 import threading
 from typing import TYPE_CHECKING, Final
 
 from kraft_log._clock import monotonic
 from kraft_log.core.consuming.instance import SESSION_TIMEOUT_S_MIN, Instance, Reading
 from kraft_log.core.consuming.member import CONFIRMED_S, HEARTBEAT_S, LEAVE_S
+from kraft_log.core.inbox.group_reads import name_prefix, read_commits, read_strangers
 from kraft_log.core.protocol.error_codes import INSTANCE_NOT_FOUND, NOT_ASSIGNED, TOPIC_NOT_FOUND
-from kraft_log.core.queues.handlers import log
+from kraft_log.core.queues.handlers import escaped
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.errors import KraftError, Refused
 
@@ -22,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from kraft_log.core.consuming.held_records import Partition
+    from kraft_log.core.inbox.facts import Commit
     from kraft_log.core.inbox.problems import Problems
     from kraft_log.core.requests.session import Session
 
@@ -30,6 +36,8 @@ FIRST_POLL_INTERVAL_S: Final = 0.01
 RELEASE_WAIT_S: Final = 1.0
 """How long a rebalance waits for the running transaction."""
 REBALANCE_TIMEOUT_S: Final = 30.0
+MEMBERS_INTERVAL_S: Final = 10.0
+"""How often a running instance lists the group's members, if its assignment stays the same."""
 _REQUEST_S: Final = 3.0
 
 
@@ -39,27 +47,28 @@ class Membership:
     ) -> None:
         self.working = threading.Lock()
         """The lock that the instance holds while it works on a partition."""
-        self.offsets: dict[Partition, int] = {}
-        """The stored offset of each partition that the instance has read."""
+        self.due_commits: dict[Partition, Commit] = {}
+        """What the group is to have for each partition that the instance has read."""
+        self.commits: dict[Partition, Commit] = {}
+        """The group's commits as of the last assignment, and this instance's later ones. Each change replaces it."""
         self.sizes: dict[str, int] = {}
         """The number of partitions of each topic, as of the last assignment."""
         self.is_settled = False
         """Whether the group has given the instance its partitions, which may be none."""
+        self.obstacle: str | None = None
+        """Why the instance has waited outside the group for longer than a dead member would stay in it."""
         self._session = session
         self._topics = topics
         self._name = name
         self._problems = problems
         self._on_change = on_change
-        reading = Reading(
-            topics,
-            name,
-            rebalance_timeout_s=REBALANCE_TIMEOUT_S,
-            name_prefix="inbox",
-            session_timeout_s=SESSION_TIMEOUT_S_MIN,
-        )
-        self._instance = Instance(session, reading, dict)
+        self.database_id = ""
+        self._instance_database_id = ""
+        self._instance = self._new_instance()
+        self._has_begun = False
+        self._waiting_since_s = math.inf
+        self._members_due_s = -math.inf
         self._assignment: frozenset[Partition] = frozenset()
-        self._committed: dict[Partition, int] = {}
         self._interval_s = FIRST_POLL_INTERVAL_S
         self._has_left = threading.Event()
         self._thread = threading.Thread(target=self._serve, name="kraft-inbox-group", daemon=True)
@@ -69,14 +78,29 @@ class Membership:
         """The instance's partitions. It has none while another instance may have got them unnoticed."""
         return self._assignment if monotonic() < self._instance.confirmed_s + CONFIRMED_S else frozenset()
 
-    def join(self) -> None:
-        self._thread.start()
+    def join(self, database_id: str) -> None:
+        """Join as an instance of this database. A later call with another id makes the instance join again."""
+        is_first = not self.database_id
+        self.database_id = database_id
+        if is_first:
+            self._thread.start()
 
     def leave(self) -> None:
         """Commit the last offsets and leave the group, unless the cluster does not respond."""
         self._has_left.set()
         self._instance.keeps_trying = False
-        self._thread.join(LEAVE_S)
+        if self.database_id:
+            self._thread.join(LEAVE_S)
+
+    def _new_instance(self) -> Instance:
+        reading = Reading(
+            self._topics,
+            self._name,
+            rebalance_timeout_s=REBALANCE_TIMEOUT_S,
+            name_prefix=name_prefix(self._instance_database_id),
+            session_timeout_s=SESSION_TIMEOUT_S_MIN,
+        )
+        return Instance(self._session, reading, dict)
 
     def _serve(self) -> None:
         while not self._has_left.is_set():
@@ -95,30 +119,71 @@ class Membership:
     def _on_error(self, error: Exception) -> None:
         is_gone = isinstance(error, KraftError) and error.code in (INSTANCE_NOT_FOUND, TOPIC_NOT_FOUND)
         if is_gone:
-            self._assign(frozenset())
-            run(self._instance.delete())
+            run(self._step_out())
         elif not self._has_left.is_set():
             is_usual = not isinstance(error, Refused)
             self._problems.note("group", "it can't reach its group, and retries", error, is_usual=is_usual)
 
     async def _beat(self) -> None:
+        if self._instance_database_id != self.database_id:
+            await self._step_out()
+            self._instance_database_id = self.database_id
+            self._instance = self._new_instance()
         instance = self._instance
-        if instance.name is None:
+        if instance.name is None and (self._has_begun or not await self._must_wait(is_member=False)):
             await instance.join(lambda: not self._has_left.is_set())
             self._interval_s = FIRST_POLL_INTERVAL_S
         if instance.name is None:
             return
+        if self._assignment and not self.assignment:  # another member may have had the partitions, and committed
+            self._assign(frozenset())
         must_release = await instance.ask_for_rebalance(_REQUEST_S)
         if must_release:
             await self._release()
             return
         is_new = instance.assignment != self._assignment
+        if (is_new or monotonic() >= self._members_due_s) and await self._must_wait(is_member=True):
+            self._has_begun = False
+            await self._step_out()
+            return
         await self._measure_topics(is_due=is_new)
         if is_new:
-            self._committed = await instance.committed_offsets()
+            self.commits = await read_commits(self._session, self._name, _REQUEST_S)
             self._assign(instance.assignment)
         self.is_settled = bool(self._assignment) or self._interval_s == HEARTBEAT_S
+        self._has_begun |= self.is_settled
         await self._commit()
+
+    async def _must_wait(self, *, is_member: bool) -> bool:
+        """Report the group's other members, and return whether the instance must stay outside the group."""
+        asked_s = monotonic()
+        database_id = self._instance_database_id
+        consumers, databases = await read_strangers(self._session, self._name, database_id, _REQUEST_S)
+        self._members_due_s = asked_s + MEMBERS_INTERVAL_S
+        # If instances of two databases have joined together, those with the lower id stay.
+        rivals = [host for other_id, host in databases.items() if not is_member or other_id < database_id]
+        must_wait = bool(rivals) or (bool(consumers) and not self._has_begun)
+        self._waiting_since_s = min(self._waiting_since_s, asked_s) if must_wait else math.inf
+        if not consumers and not databases:
+            self.obstacle = None
+            self._problems.end("members", "its group has no other member any more")
+            return False
+        if databases:
+            strangers = f"an inbox of the same name in another database, at {escaped(min(databases.values()))}"
+            advice = "Give one of the two inboxes another name."
+        else:
+            strangers = f"the consumer {escaped(min(consumers))}"
+            advice = "The inbox begins when all consumers have left." if must_wait else "Stop that consumer."
+        effect = "it waits outside its group, which has" if must_wait else "its group gives some partitions to"
+        text = f"{effect} {strangers}. {advice}"
+        self.obstacle = text if asked_s > self._waiting_since_s + SESSION_TIMEOUT_S_MIN else None
+        self._problems.note("members", text)
+        return must_wait
+
+    async def _step_out(self) -> None:
+        self.is_settled = False
+        self._assign(frozenset())
+        await self._instance.delete()
 
     async def _measure_topics(self, *, is_due: bool) -> None:
         for topic in self._topics:
@@ -142,32 +207,20 @@ class Membership:
         self._assignment = assignment
         self._on_change()
 
-    def note_start(self, partition: Partition, offset: int | None) -> None:
-        """Log it if the stored offset is behind the last one that this instance or the group knows."""
-        reached = max(self._committed.get(partition, 0), self.offsets.pop(partition, 0))
-        if (offset or 0) < reached:
-            log.warning(
-                "inbox %s: %s-%d is read again from %s, although offset %d had been reached. That is expected after a "
-                "restore of the database, a reset or resume of the inbox, or a seek of its group.",
-                self._name,
-                *partition,
-                "its oldest record" if offset is None else f"the stored offset {offset}",
-                reached,
-            )
-
     async def _commit(self) -> None:
-        offsets = self.offsets.copy()
+        wanted = self.due_commits.copy()
         due = {
-            partition: offset
+            partition: commit
             for partition in self._assignment
-            if (offset := offsets.get(partition)) and offset != self._committed.get(partition)
+            if (commit := wanted.get(partition)) is not None and commit != self.commits.get(partition)
         }
         if not due or self._instance.name is None:
             return
         try:
-            await self._instance.commit({partition: (0, end) for partition, end in due.items()}, _REQUEST_S)
+            texts = {partition: (commit.offset, commit.metadata) for partition, commit in due.items()}
+            await self._instance.commit_with_metadata(texts, _REQUEST_S)
         except KraftError as error:
             if error.code != NOT_ASSIGNED:
                 raise
         else:
-            self._committed = self._committed | due
+            self.commits = self.commits | due

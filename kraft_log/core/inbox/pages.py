@@ -13,6 +13,7 @@ from kraft_log.core.consuming.bookmark import LOSS_MARK
 from kraft_log.core.consuming.columns import COLUMNS, partitions_in
 from kraft_log.core.consuming.pager import PAGE_BYTES, PAGE_RECORDS
 from kraft_log.core.consuming.read_positions import MAY_BE_RECREATED, TOPIC_ID
+from kraft_log.core.inbox import stops
 from kraft_log.core.protocol.error_codes import OFFSET_OUT_OF_RANGE, OTHER_HISTORY
 from kraft_log.core.requests.session import CALLS
 from kraft_log.errors import KraftError, Refused
@@ -27,11 +28,12 @@ if TYPE_CHECKING:
     from kraft_log.records import Record
 
 WAIT_MS: Final = 1000
+IDLE_WAIT_MS_MAX: Final = 20_000
+_IDLE_WAIT_MS_PER_PARTITION: Final = 20
 UNCHECKED: Final = -1
 _ONE_ROUND: Final[Options] = {"patient": False, "timeout_s": 10.0}
 _ONE_TRY: Final[Options] = {**_ONE_ROUND, "retry": False}
 """An outage must not pass unseen, because the cluster may come back as an old copy of itself."""
-_RECREATED: Final = "its topic was recreated or restored, or its position is from another cluster"
 
 
 class Position(NamedTuple):
@@ -61,6 +63,27 @@ class Page(NamedTuple):
     end: Cursor
     key_schema_ids: Collection[int] = ()
     """The schemas with which the node has decoded keys of these records."""
+    is_at_end: bool = False
+    """Whether the log has no further record at present."""
+
+
+class Bounds(NamedTuple):
+    """The earliest offset of each partition that is online, and the offset after its last committed record."""
+
+    topic_id: str
+    loss_mark: int
+    starts: Mapping[int, int]
+    ends: Mapping[int, int]
+    errors: Mapping[int, KraftError]
+
+    @property
+    def partitions_count(self) -> int:
+        return len(self.ends) + len(self.errors)
+
+    def check(self) -> None:
+        """Raise the error of a partition that is offline."""
+        for error in self.errors.values():
+            raise error
 
 
 class LostPosition(NamedTuple):
@@ -72,9 +95,17 @@ class LostPosition(NamedTuple):
 Result: TypeAlias = Page | LostPosition | KraftError
 
 
-async def read_pages(session: Session, topic: str, cursors: Mapping[int, Cursor]) -> dict[int, Result]:
-    """Wait briefly for records, and return the results by partition. A partition without one should ask again."""
-    read = _Read(session, topic, dict(cursors))
+def next_wait_ms(idle_ms: int, partitions_count: int) -> int:
+    """Return for how long a read waits for records, after the last one has waited for `idle_ms` in vain.
+
+    A node's work for a read grows with its partitions. A longer wait delays no record, but hides a frozen node.
+    """
+    return max(WAIT_MS, min(2 * idle_ms, partitions_count * _IDLE_WAIT_MS_PER_PARTITION, IDLE_WAIT_MS_MAX))
+
+
+async def read_pages(session: Session, topic: str, cursors: Mapping[int, Cursor], wait_ms: int) -> dict[int, Result]:
+    """Wait for records, and return the results by partition. A partition without one should ask again."""
+    read = _Read(session, topic, dict(cursors), wait_ms)
     try:
         await read.run()
     except KraftError as error:
@@ -82,27 +113,45 @@ async def read_pages(session: Session, topic: str, cursors: Mapping[int, Cursor]
     return read.results
 
 
-async def read_ends(session: Session, topic: str) -> tuple[str, dict[int, int]]:
-    """Return the topic's id, and the offset after the last committed record of each partition. Raises KraftError."""
+async def check_positions(session: Session, topic: str, positions: Mapping[int, Position]) -> dict[int, LostPosition]:
+    """Return the positions whose records the log no longer has as they were read. Raises KraftError."""
+    read = _Read(session, topic, {partition: Cursor(position) for partition, position in positions.items()}, 0)
+    await read.check(list(positions))
+    for result in read.results.values():
+        if isinstance(result, KraftError):
+            raise result
+    return {partition: result for partition, result in read.results.items() if isinstance(result, LostPosition)}
+
+
+async def read_bounds(session: Session, topic: str, *, is_brief: bool = False) -> Bounds:
+    """Ask for all partitions in one request. Raises KraftError, and with `is_brief` after one round of the nodes."""
     call = CALLS.consume_records(topic, "-", {"max_poll_records": 1, "fetch_max_bytes": 1}, timeout=0)
-    answer = await session.request(call._replace(is_write=False, accept=COLUMNS))
+    options: Options = _ONE_ROUND if is_brief else {}
+    answer = await session.request(call._replace(is_write=False, accept=COLUMNS), **options)
     parts = partitions_in(answer)
-    for part in parts:
-        if part.error_code is not None:
-            raise part.error()
-    return answer.headers[TOPIC_ID], {part.partition_id: part.last_stable_offset for part in parts}
+    online = [part for part in parts if part.error_code is None]
+    return Bounds(
+        answer.headers[TOPIC_ID],
+        int(answer.headers.get(LOSS_MARK, 0)),
+        {part.partition_id: part.log_start_offset for part in online},
+        {part.partition_id: part.last_stable_offset for part in online},
+        {part.partition_id: part.error() for part in parts if part.error_code is not None},
+    )
 
 
 class _Read:
-    def __init__(self, session: Session, topic: str, cursors: dict[int, Cursor]) -> None:
+    def __init__(self, session: Session, topic: str, cursors: dict[int, Cursor], wait_ms: int) -> None:
         self.results: dict[int, Result] = {}
         self._session = session
         self._topic = topic
+        self._wait_ms = wait_ms
         self._cursors = cursors
         """The partitions that have no result yet."""
 
     async def run(self) -> None:
-        await self._check([partition for partition, cursor in self._cursors.items() if cursor.loss_mark == UNCHECKED])
+        await self.check([partition for partition, cursor in self._cursors.items() if cursor.loss_mark == UNCHECKED])
+        if any(cursor.position.offset is None for cursor in self._cursors.values()):
+            await self._find_oldest()
         if not self._cursors:
             return
         try:
@@ -112,7 +161,7 @@ class _Read:
                 self._compare_topic_id(await self._topic_id())
             partition = error.details.get("partition_id")
             if partition in self._cursors and error.code == OFFSET_OUT_OF_RANGE:
-                await self._check([partition])  # a loss of records is the more exact reason
+                await self.check([partition])  # a loss of records is the more exact reason
             if partition in self._cursors:
                 self._end(partition, self._result_of_refusal(self._cursors[partition], error))
             elif self._cursors and partition is None:
@@ -130,9 +179,9 @@ class _Read:
     def _compare_topic_id(self, topic_id: str) -> None:
         for partition, cursor in list(self._cursors.items()):
             if cursor.position.topic_id not in (None, topic_id):
-                self._end(partition, LostPosition(_RECREATED))
+                self._end(partition, LostPosition(stops.RECREATED))
 
-    async def _check(self, partitions: list[int], loss_mark: int = 0) -> None:
+    async def check(self, partitions: list[int], loss_mark: int = 0) -> None:
         """Have a node check these positions, and end the partitions whose position does not pass."""
         if not partitions:
             return
@@ -161,6 +210,16 @@ class _Read:
             position = self._cursors[partition].position._replace(topic_id=topic_id, leader_epoch=leader_epoch)
             self._cursors[partition] = Cursor(position, checked["loss_mark"])
 
+    async def _find_oldest(self) -> None:
+        """Give each position without an offset an empty page that ends at its oldest record."""
+        bounds = await read_bounds(self._session, self._topic, is_brief=True)
+        self._compare_topic_id(bounds.topic_id)
+        for partition, (position, loss_mark) in list(self._cursors.items()):
+            if position.offset is None and partition in bounds.starts:
+                self._end(partition, Page((), Cursor(position._replace(offset=bounds.starts[partition]), loss_mark)))
+            elif position.offset is None and partition in bounds.errors:
+                self._end(partition, bounds.errors[partition])
+
     async def _fetch(self) -> None:
         positions = {partition: cursor.position for partition, cursor in self._cursors.items()}
         request: ConsumeRequest = {
@@ -168,13 +227,13 @@ class _Read:
             "max_poll_records": PAGE_RECORDS,
             "fetch_max_bytes": PAGE_BYTES,
         }
-        has_news = bool(self.results) or any(position.offset is None for position in positions.values())
-        call = CALLS.consume_records(self._topic, "-", request, timeout=0 if has_news else WAIT_MS, format="schema")
+        wait_ms = 0 if self.results else self._wait_ms
+        call = CALLS.consume_records(self._topic, "-", request, timeout=wait_ms, format="schema")
         answer = await self._session.request(call._replace(is_write=False, accept=COLUMNS), **_ONE_ROUND)
         self._compare_topic_id(answer.headers[TOPIC_ID])
         loss_mark = int(answer.headers.get(LOSS_MARK, 0))
         if outdated := [partition for partition, cursor in self._cursors.items() if cursor.loss_mark < loss_mark]:
-            await self._check(outdated, loss_mark)
+            await self.check(outdated, loss_mark)
             # These records may be from before the loss, so the next read gets them again.
             self.results |= {partition: Page((), cursor) for partition, cursor in self._cursors.items()}
             return
@@ -190,19 +249,16 @@ class _Read:
             position = position.after(records[-1])
         end = Cursor(position._replace(offset=max(position.offset or 0, part.next_offset)), loss_mark)
         decodings = [part.records.decodings[index] for index in set(part.records.key_decodings) if index is not None]
-        return Page(records, end, {used.schema_id or 0 for used in decodings if used.error is None})
+        key_schema_ids = {used.schema_id or 0 for used in decodings if used.error is None}
+        return Page(records, end, key_schema_ids, part.next_offset >= part.last_stable_offset)
 
     @staticmethod
     def _result_of_refusal(cursor: Cursor, error: Refused) -> Result:
         if error.code != OFFSET_OUT_OF_RANGE:
             return error
-        offset = cursor.position.offset
+        offset = cursor.position.offset or 0
         oldest_offset = error.details["earliest_offset"]
-        if offset is None:
-            return Page((), cursor._replace(position=cursor.position._replace(offset=oldest_offset)))
-        if offset < oldest_offset:
-            return LostPosition(f"retention or a trim has deleted offsets {offset} to {oldest_offset - 1} unread")
-        return LostPosition(f"its log ends before the stored offset {offset}")
+        return LostPosition(stops.deleted(offset, oldest_offset) if offset < oldest_offset else stops.shortened(offset))
 
 
 def _entry_of(partition: int, position: Position) -> PartitionPosition:

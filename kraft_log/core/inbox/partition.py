@@ -11,6 +11,7 @@ Invariant (P9): a record runs only if no earlier record of its key is parked.
 
 from __future__ import annotations
 
+import itertools
 import math
 from bisect import bisect_left
 from operator import attrgetter
@@ -18,12 +19,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec import structs
 
+from kraft_log.core.inbox import stops
 from kraft_log.core.inbox.late_schemas import encoded_part
 from kraft_log.core.inbox.pages import Cursor, Page
 from kraft_log.core.inbox.problems import first_line
 from kraft_log.core.inbox.series import Failure, Work
 from kraft_log.core.inbox.store import Change, MovedError, Trial, Verdict, hash_of
 from kraft_log.core.inbox.verdicts import DOUBTFUL_FAILURES_MAX, report, report_after_commit, verdict_of
+from kraft_log.core.outbox.repeats import present_repeat
 from kraft_log.core.queues.handlers import log
 from kraft_log.errors import KraftError
 
@@ -32,10 +35,13 @@ if TYPE_CHECKING:
 
     from kraft_log.core.databases.database import Execute
     from kraft_log.core.inbox.attempts import Attempts
+    from kraft_log.core.inbox.facts import Commit, Facts, RepeatKind
     from kraft_log.core.inbox.handlers import Handler
+    from kraft_log.core.inbox.held_rows import HeldRows
     from kraft_log.core.inbox.late_schemas import Encoded, LateSchemas
     from kraft_log.core.inbox.pages import Position
     from kraft_log.core.inbox.store import PositionRow, Store
+    from kraft_log.core.outbox.repeats import Repeat
     from kraft_log.records import Record
 
 RECORDS_MAX: Final = 500
@@ -53,6 +59,7 @@ class Surroundings(NamedTuple):
     retry_delays_s: Sequence[float]
     parked_max: int
     secrets: Callable[[], Sequence[str]]
+    held_rows: HeldRows
 
 
 class HeldUpError(Exception):
@@ -71,18 +78,26 @@ class _Batch(NamedTuple):
     is_retry: bool = False
 
 
-class _Commit(NamedTuple):
+class _Saved(NamedTuple):
     change: Change
-    saved: PositionRow
+    row: PositionRow
     is_key_free: bool
     records_count: int = 0
+    repeat: Repeat | None = None
 
 
 class Partition:
     """What an instance knows of a partition, as long as the database has the stamp of `row`."""
 
-    def __init__(self, shared: Surroundings, handler: Handler, schemas: LateSchemas, row: PositionRow) -> None:
+    def __init__(
+        self, shared: Surroundings, handler: Handler, schemas: LateSchemas, row: PositionRow, facts: Facts
+    ) -> None:
         self.row = row
+        self.facts = facts
+        self.unseen_commits: list[Commit] = []
+        """The group's commits that `see_commits` must compare with the position, before anything is applied."""
+        self.is_at_first_records = True
+        """Whether no page has had a record, or has reached the log's end."""
         self.name = f"{row.topic}-{row.partition}"
         self.cursor = Cursor(row.position)
         """Where the next page begins."""
@@ -137,12 +152,37 @@ class Partition:
         """Take the page that begins at `cursor`."""
         self.cursor = page.end
         self.has_read = True
+        self.is_at_first_records &= not (page.records or page.is_at_end)
         if page.records or page.end.position != self.row.position:
             self._page = page
             self._keys_to_decode = None if page.key_schema_ids else []
 
     def stop(self, reason: str) -> None:
-        self._write(Change(self.row.position, stop_reason=reason))
+        is_repeating = (self.row.position.offset or 0) < self.facts.in_log(self.row.position.topic_id).repeat_end
+        self._write(self._unchanged._replace(stop_reason=stops.during_repeat(reason) if is_repeating else reason))
+
+    def see_commits(self) -> None:
+        """Store what the `unseen_commits` show: a restore of the database, or another consumer (P10, P11)."""
+        position = self.row.position
+        former = self.facts
+        facts = former
+        stop_reason = self.row.stop_reason
+        for commit in self.unseen_commits:
+            facts = facts.after_seeing(commit, position)
+            if stop_reason is None and former.is_overtaken_by(commit, position):
+                stop_reason = stops.overtaken(commit.offset, position.offset or 0)
+        if (facts, stop_reason) != (former, self.row.stop_reason):
+            self._write(Change(position, trial=self.row.trial, stop_reason=stop_reason, facts=facts))
+        self.unseen_commits = []
+        if facts.restored_end not in (None, former.restored_end):
+            log.warning(
+                "inbox %s: %s is read again from the stored offset %d, although it had reached offset %d, as after a "
+                "restore of the database. The outbox rows of these records are held back as in_doubt.",
+                self._shared.name,
+                self.name,
+                position.offset or 0,
+                facts.restored_end,
+            )
 
     # ---- the next transaction
 
@@ -152,6 +192,8 @@ class Partition:
         page = self._page
         if self._decode_parked_keys(page):
             return
+        if (facts := self.facts.at_loss_mark(page.end.loss_mark, self.row.position.offset or 0)) != self.facts:
+            self._write(self._unchanged._replace(facts=facts, trial=self.row.trial))
         first = bisect_left(page.records, self.row.position.offset or 0, key=attrgetter("offset"))
         taken = page.records[first : first + RECORDS_MAX]
         blocked = (
@@ -221,23 +263,30 @@ class Partition:
         if (failure := self._failures.get(batch.records[0].offset)) is not None:
             self._park_first(batch, failure)
             return
-        records = batch.records[: self._count_to_run(batch.records)]
+        repeat_kind, records = self._with_one_repeat_kind(batch.records[: self._count_to_run(batch.records)])
         if batch.is_retry or self._needs_trial or self._alone_count:
             first_count = len(records) if self._handler.takes_list else 1
             self._write_trial(Trial(self._shared.instance, records[0].offset, first_count))
         row = self.row  # a series that was given up may still run after a later one has changed `self.row`
-        commits: list[_Commit] = []
+        commits: list[_Saved] = []
+        repeats: list[Repeat] = []
 
-        def store(execute: Execute, indexes: range) -> _Commit:
+        def store(execute: Execute, indexes: range) -> _Saved:
             change = batch.after_success(indexes)
-            saved, is_key_free = self._shared.store.save(execute, commits[-1].saved if commits else row, change)
-            return _Commit(change, saved, is_key_free, len(indexes))
+            saved, is_key_free = self._shared.store.save(execute, commits[-1].row if commits else row, change)
+            if repeat_kind is None:
+                return _Saved(change, saved, is_key_free, len(indexes))
+            repeats.append(self._shared.held_rows.repeat_for(repeat_kind, records[indexes.start : indexes.stop]))
+            present_repeat.set(repeats[-1])  # each transaction has its own context
+            return _Saved(change, saved, is_key_free, len(indexes), repeats[-1])
 
         former_count = self.applied_count
         try:
             work = Work(self._handler, records, store, commits.append, batch.failures_count + 1)
             failure = self._shared.attempts.run(work)
         finally:
+            for repeat in repeats:
+                repeat.is_over = True
             for commit in commits.copy():
                 self._on_commit(commit)
             self._on_passed(applied := records[: self.applied_count - former_count], is_applied=True)
@@ -247,6 +296,14 @@ class Partition:
             report_after_commit(self._shared.name, records[failure.suspects.start : failure.suspects.stop], failure)
         elif failure is not None and failure.suspects.start >= len(applied):  # or else its commit was only late
             self._on_failure(batch, len(records), failure)
+
+    def _with_one_repeat_kind(self, records: Sequence[Record]) -> tuple[RepeatKind | None, Sequence[Record]]:
+        """Return why the first record is applied again, and the first records for which the same holds."""
+        facts = self.facts.in_log(self.cursor.position.topic_id)
+        if not facts.repeat_end:
+            return None, records
+        kind, first_records = next(itertools.groupby(records, lambda record: facts.repeat_kind(record.offset)))
+        return kind, list(first_records)
 
     def _count_to_run(self, records: Sequence[Record]) -> int:
         if self._alone_count:
@@ -262,12 +319,15 @@ class Partition:
     def _write(self, change: Change) -> None:
         row = self.row
         saved, is_key_free = self._shared.attempts.write(lambda execute: self._shared.store.save(execute, row, change))
-        self._on_commit(_Commit(change, saved, is_key_free))
+        self._on_commit(_Saved(change, saved, is_key_free))
 
-    def _on_commit(self, commit: _Commit) -> None:
+    def _on_commit(self, commit: _Saved) -> None:
         change = commit.change
-        self.row = commit.saved
+        self.row = commit.row
+        self.facts = change.facts or self.facts
         self.applied_count += commit.records_count
+        if commit.repeat is not None:
+            self._shared.held_rows.count(commit.repeat)
         self._has_failed_again = change.failed_again is not None
         for record, verdict in change.parks:
             if verdict is not None and (key_hash := hash_of(record.key)) is not None:
@@ -294,7 +354,7 @@ class Partition:
         if self._keys_to_decode == [] or not self._blocked_keys:
             return False
         if self._encoded_keys is None:
-            found = self._shared.store.first_records(self._shared.attempts.read, self.row.id)
+            found = self._shared.store.parked_records(self._shared.attempts.read, self.row.id, only_first=True)
             encoded = ((str(hash_of(record.key)), encoded_part(record, "key")) for record in found)
             self._encoded_keys = {key_hash: key for key_hash, key in encoded if key is not None}
         if self._keys_to_decode is None:

@@ -5,30 +5,35 @@ Each topic has one read under way in another thread, which asks for the next pag
 
 from __future__ import annotations
 
-import functools
 import math
 import threading
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kraft_log._clock import monotonic
 from kraft_log.core.databases.database import BlockingUseError
+from kraft_log.core.inbox import stops
 from kraft_log.core.inbox.attempts import Attempts
+from kraft_log.core.inbox.beginnings import NewTopic, begin, waits_for_start
+from kraft_log.core.inbox.held_rows import HeldRows
 from kraft_log.core.inbox.late_schemas import LateSchemas
 from kraft_log.core.inbox.membership import Membership
-from kraft_log.core.inbox.pages import Cursor, LostPosition, Page, Result, read_ends, read_pages
+from kraft_log.core.inbox.pages import Cursor, LostPosition, Page, Result, next_wait_ms, read_bounds, read_pages
 from kraft_log.core.inbox.partition import HeldUpError, Partition, Surroundings
 from kraft_log.core.inbox.problems import Problems
 from kraft_log.core.inbox.series import cause_of
 from kraft_log.core.inbox.store import MovedError, PositionRow, Store, new_stamp
+from kraft_log.core.inbox.tombstones import TombstoneCheck
 from kraft_log.core.queues.handlers import log
 from kraft_log.core.runtimes.blocking_runtime import run
-from kraft_log.errors import Refused
+from kraft_log.errors import KraftError, Refused
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from kraft_log.core.databases.places import Place
+    from kraft_log.core.inbox.facts import Commit, Facts
     from kraft_log.core.inbox.handlers import Handler
+    from kraft_log.core.inbox.pages import Bounds
     from kraft_log.core.queues.worker import Stop
     from kraft_log.core.requests.session import Session
 
@@ -57,10 +62,7 @@ class Plan(NamedTuple):
 def why_stopped(row: PositionRow, parked_max: int) -> str | None:
     """Return why a partition reads no further record and what to do, or None if it is running."""
     if row.stop_reason is not None:
-        return (
-            f"{row.stop_reason}. To continue at the stored offsets or at the oldest record, use Inbox.resume or "
-            "`kraft inbox resume`. To begin again, use Inbox.reset or `kraft inbox reset`."
-        )
+        return stops.with_advice(row.stop_reason, row.topic, row.partition)
     if row.parked_count >= parked_max:
         return (
             f"it has {row.parked_count} parked records, which is its limit. It continues when some of them succeed, or "
@@ -72,18 +74,26 @@ def why_stopped(row: PositionRow, parked_max: int) -> str | None:
 class _Read:
     """One request for the next pages of a topic."""
 
-    def __init__(self, session: Session, topic: str, cursors: dict[int, Cursor], on_end: Callable[[], None]) -> None:
+    def __init__(
+        self, session: Session, topic: str, cursors: dict[int, Cursor], wait_ms: int, on_end: Callable[[], None]
+    ) -> None:
         self.cursors = cursors
+        self.wait_ms = wait_ms
         self.results: Mapping[int, Result | Exception] | None = None
 
         async def read() -> None:
             try:
-                self.results = await read_pages(session, topic, cursors)
+                self.results = await read_pages(session, topic, cursors, wait_ms)
             except Exception as error:  # noqa: BLE001 - the loop reports it
                 self.results = dict.fromkeys(cursors, error)
             on_end()
 
         session.runtime.spawn(read())
+
+    @property
+    def was_in_vain(self) -> bool:
+        results = self.results or {}
+        return bool(results) and all(isinstance(page, Page) and not page.records for page in results.values())
 
 
 class Runner:
@@ -107,7 +117,11 @@ class Runner:
         self._rows: list[PositionRow] = []
         self._reads: dict[str, _Read] = {}
         self._look_due_s = -math.inf
-        self._has_advised = False
+        self._own_commits: dict[tuple[str, int], Commit] = {}
+        """The last state of each partition in this instance, which may not have reached the group."""
+        self._held_rows = HeldRows(plan.name)
+        self._tombstones = TombstoneCheck(session, plan.name)
+        self._has_checked_database = False
         self._stuck_since_s = math.inf
 
     @property
@@ -119,16 +133,18 @@ class Runner:
 
         With `ends_if_stuck`, it also ends after a handler that can't be stopped, so that the process can be replaced.
         """
-        ends = {topic: run(read_ends(self._session, topic)) for topic in self._plan.handlers} if drain else None
-        self._membership.join()
+        ends = {topic: run(read_bounds(self._session, topic)) for topic in self._plan.handlers} if drain else None
+        for bounds in (ends or {}).values():
+            bounds.check()
         try:
             self._loop(ends, ends_if_stuck=ends_if_stuck)
         finally:
             self._membership.leave()
             self._attempts.close()
+            self._held_rows.report(at_once=True)
             self._problems.end_all()
 
-    def _loop(self, ends: Mapping[str, tuple[str, Mapping[int, int]]] | None, *, ends_if_stuck: bool) -> None:
+    def _loop(self, ends: Mapping[str, Bounds] | None, *, ends_if_stuck: bool) -> None:
         pause_s = FIRST_PAUSE_S
         while not self._stop.is_set() and not (ends_if_stuck and self._needs_new_process()):
             self._news.clear()
@@ -182,9 +198,12 @@ class Runner:
 
     @staticmethod
     def _work_of(partition: Partition) -> Callable[[], None] | None:
+        if partition.unseen_commits:
+            return partition.see_commits
         if partition.wants_retry:
             return partition.retry_next
-        return partition.apply_page if partition.has_page and not partition.is_full else None
+        may_apply = partition.has_page and not partition.is_full and partition.row.stop_reason is None
+        return partition.apply_page if may_apply else None
 
     def _do(self, partition: Partition, work: Callable[[], None]) -> None:
         former_count = partition.applied_count
@@ -232,8 +251,12 @@ class Runner:
             self._problems.end(partition.name, f"{partition.name} continues")
         else:
             self._problems.note(partition.name, f"{partition.name} has stopped, because {reason}")
-        if partition.has_read and row.position.offset is not None:
-            self._membership.offsets[row.topic, row.partition] = row.position.offset
+        key = row.topic, row.partition
+        if partition.unseen_commits or row.stop_reason is not None:
+            self._membership.due_commits.pop(key, None)
+        elif partition.has_read and row.position.topic_id is not None and row.position.offset is not None:
+            self._own_commits[key] = partition.facts.commit_at(row.position, self._membership.database_id)
+            self._membership.due_commits[key] = self._own_commits[key]
 
     # ---- the database's rows
 
@@ -241,43 +264,76 @@ class Runner:
         """Read the inbox's rows, and begin anew with each partition that is new or that someone else has changed."""
         attempts = self._attempts
         assignment = self._membership.assignment
+        commits = self._membership.commits  # before the rows, so that no commit is ahead of a position that it is for
         store = Store(self._plan.name, self._place.database.dialect, self._place.prefix(attempts.read))
-        self._advise()
+        self._join(store)
         self._rows = store.rows(attempts.read)
-        if missing := assignment - {(row.topic, row.partition) for row in self._rows}:
-            self._add_rows(store, missing)
+        self._begin_topics(store, assignment, commits)
         rows = {(row.topic, row.partition): row for row in self._rows if self._is_own(row, assignment)}
         for key in self._partitions.keys() - rows.keys():
             self._forget(key)
+        stamps = {key: partition.row.stamp for key, partition in self._partitions.items()}
+        changed = [row for key, row in rows.items() if stamps.get(key) != row.stamp]
+        all_facts = store.facts_of(attempts.read, changed) if changed else {}
         for key, row in rows.items():
-            partition = self._partitions.get(key)
-            if partition is None or partition.row.stamp != row.stamp:
-                partition = self._begin(store, row, is_in_log=key in assignment)
+            partition = self._begin(store, row, all_facts[row.id]) if row.id in all_facts else self._partitions[key]
             partition.row = row
+            if row.id in all_facts:
+                partition.unseen_commits = [seen for seen in (commits.get(key), self._own_commits.get(key)) if seen]
+            elif partition.facts.overruled_offset is not None and (commit := commits.get(key)) and commit.mark:
+                partition.unseen_commits = partition.unseen_commits or [commit]  # it has replaced the overruled one
             self._note_state(partition)
+        self._held_rows.report()
         self._assignment = assignment
         self._look_due_s = monotonic() + LOOK_S
 
-    def _advise(self) -> None:
-        if not self._has_advised:
+    def _join(self, store: Store) -> None:
+        """Join the group under the database's id, once the tables are there. Raises MissingTablesError."""
+        attempts = self._attempts
+        if not self._has_checked_database:
+            store.check_tables(attempts.read)
             if self._place.database.dialect == "sqlite" and (advice := self._place.database.locking_advice()):
                 log.warning("inbox %s: %s. %s", self._plan.name, LOCKING_PROBLEM, advice)
-            self._has_advised = True
+            self._has_checked_database = True
+        while (database_id := store.facts.database_id(attempts.read)) is None:
+            attempts.write(store.facts.lock)
+        self._membership.join(database_id)
+
+    def _begin_topics(
+        self, store: Store, assignment: frozenset[tuple[str, int]], commits: Mapping[tuple[str, int], Commit]
+    ) -> None:
+        """Give positions to the topics in which one of the instance's partitions has none."""
+        handlers = self._plan.handlers
+        begun = {
+            (row.topic, row.partition)
+            for row in self._rows
+            if row.topic in handlers and not (handlers[row.topic].start and waits_for_start(row))
+        }
+        topics = {topic for topic, _ in assignment - begun}
+        for topic in handlers:
+            try:
+                if topic in topics:
+                    self._begin_topic(store, topic, commits)
+            except KraftError as error:
+                text = f"it can't find out where {topic} begins, and retries"
+                self._problems.note(f"{topic} start", text, error, is_usual=not isinstance(error, Refused))
+            else:
+                self._problems.end(f"{topic} start")
+        if topics:
+            self._rows = store.rows(self._attempts.read)
+
+    def _begin_topic(self, store: Store, name: str, commits: Mapping[tuple[str, int], Commit]) -> None:
+        bounds = run(read_bounds(self._session, name, is_brief=True))
+        topic = NewTopic(name, self._plan.handlers[name].start, bounds, commits)
+        if (news := self._attempts.write(lambda execute: begin(store, execute, topic))) is not None:
+            log.info("inbox %s: %s", self._plan.name, news)
 
     def _is_own(self, row: PositionRow, assignment: frozenset[tuple[str, int]]) -> bool:
         """The owner of partition 0 also retries the parked records of partitions that a recreated topic lacks."""
         is_orphan = row.partition >= self._membership.sizes.get(row.topic, math.inf) and row.parked_count > 0
         return (row.topic, row.partition) in assignment or (is_orphan and (row.topic, 0) in assignment)
 
-    def _add_rows(self, store: Store, missing: frozenset[tuple[str, int]]) -> None:
-        sizes = self._membership.sizes.copy()
-        for topic, partition in missing:
-            sizes[topic] = max(sizes.get(topic, 0), partition + 1)
-        for topic in {topic for topic, _ in missing}:
-            self._attempts.write(functools.partial(store.add_partitions, topic=topic, partitions_count=sizes[topic]))
-        self._rows = store.rows(self._attempts.read)
-
-    def _begin(self, store: Store, row: PositionRow, *, is_in_log: bool) -> Partition:
+    def _begin(self, store: Store, row: PositionRow, facts: Facts) -> Partition:
         plan = self._plan
         key = row.topic, row.partition
         shared = Surroundings(
@@ -288,31 +344,34 @@ class Runner:
             retry_delays_s=plan.retry_delays_s,
             parked_max=plan.parked_max,
             secrets=self._session.secrets,
+            held_rows=self._held_rows,
         )
-        partition = self._partitions[key] = Partition(
-            shared, plan.handlers[row.topic], LateSchemas(self._session, row.topic), row
-        )
+        partition = Partition(shared, plan.handlers[row.topic], LateSchemas(self._session, row.topic), row, facts)
+        self._partitions[key] = partition
+        self._membership.due_commits.pop(key, None)
         self._end_pause(partition, "write")  # another instance may have done the work that had failed here
-        if is_in_log:
-            self._membership.note_start(key, row.position.offset)
         return partition
 
     def _forget(self, key: tuple[str, int]) -> None:
         partition = self._partitions.pop(key)
-        self._membership.offsets.pop(key, None)
+        self._membership.due_commits.pop(key, None)
         for subject in (partition.name, f"{partition.name} read", f"{partition.name} write"):
             self._pauses_s.pop(subject, None)
             self._problems.end(subject)
 
-    def _is_drained(self, ends: Mapping[str, tuple[str, Mapping[int, int]]], *, is_busy: bool) -> bool:
+    def _is_drained(self, ends: Mapping[str, Bounds], *, is_busy: bool) -> bool:
         """Return whether all instances together have passed these ends. Raises RuntimeError if a partition can't."""
         self._problems.raise_lasting(min(self._session.timeout_s, DRAIN_PATIENCE_S_MAX))
+        if self._membership.obstacle is not None:
+            raise RuntimeError(f"inbox {self._plan.name}: {self._membership.obstacle}")
         if is_busy and monotonic() < self._look_due_s:
             return False
         self._look()
         rows = {(row.topic, row.partition): row for row in self._rows}
-        stops = []
-        for topic, (topic_id, offsets) in ends.items():
+        if any(partition.unseen_commits for partition in self._partitions.values()):
+            return False
+        reasons = []
+        for topic, (topic_id, _, _, offsets, _) in ends.items():
             for number, end in offsets.items():
                 if (row := rows.get((topic, number))) is None or row.has_due_records:
                     return False
@@ -321,13 +380,16 @@ class Runner:
                 offset = row.position.offset
                 if is_checked and offset is not None and offset >= end and row.stop_reason is None:
                     continue
-                if (reason := why_stopped(row, self._plan.parked_max)) is None:
+                may_begin = not self._membership.is_settled or (
+                    waits_for_start(row) and self._plan.handlers[topic].start
+                )
+                if may_begin or (reason := why_stopped(row, self._plan.parked_max)) is None:
                     return False
-                stops.append(f"inbox {self._plan.name}: {topic}-{number} has stopped, because {reason}")
+                reasons.append(f"inbox {self._plan.name}: {topic}-{number} has stopped, because {reason}")
         if any(partition.row.has_due_records for partition in self._partitions.values()):
             return False
-        if stops:
-            raise RuntimeError(stops[0])
+        if reasons:
+            raise RuntimeError(reasons[0])
         return True
 
     # ---- the cluster's records
@@ -344,6 +406,7 @@ class Runner:
             and not partition.is_full
             and now_s >= partition.paused_until_s
         }
+        idle_ms = 0
         if (read := self._reads.get(topic)) is not None:
             if (results := read.results) is None:
                 if all(read.cursors.get(number) is own.cursor or own.has_page for number, own in ready.items()):
@@ -354,14 +417,19 @@ class Runner:
                 for number, result in results.items():
                     if number in ready and ready[number].cursor is read.cursors[number]:
                         self._take(ready, number, result)
+            idle_ms = read.wait_ms if read.was_in_vain else 0
             del self._reads[topic]
         if ready:
             cursors = {number: partition.cursor for number, partition in ready.items()}
-            self._reads[topic] = _Read(self._session, topic, cursors, self._news.set)
+            self._reads[topic] = _Read(
+                self._session, topic, cursors, next_wait_ms(idle_ms, len(cursors)), self._news.set
+            )
 
     def _take(self, ready: dict[int, Partition], number: int, result: Result | Exception) -> None:
         partition = ready[number]
         if isinstance(result, Page):
+            if partition.is_at_first_records:
+                self._tombstones.check(partition.row.topic, number, partition.cursor.position, result)
             partition.take(result)
             self._end_pause(partition, "read")
             self._note_state(partition)

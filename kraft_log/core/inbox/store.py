@@ -16,8 +16,11 @@ import msgspec
 
 from kraft_log.core.access.secret import Secret, SecretBytes
 from kraft_log.core.databases.parameter_lists import parameter_lists
+from kraft_log.core.databases.tables import missing_parts
+from kraft_log.core.inbox.fact_store import FactStore, StoredFacts
+from kraft_log.core.inbox.facts import Facts
 from kraft_log.core.inbox.pages import Position
-from kraft_log.core.inbox.tables import PARKED, POSITIONS
+from kraft_log.core.inbox.tables import PARKED, POSITIONS, TABLES
 from kraft_log.records import Record
 
 if TYPE_CHECKING:
@@ -38,6 +41,10 @@ _decode_record: Final = msgspec.msgpack.Decoder(Record).decode
 
 class MovedError(Exception):
     """Someone else has changed the partition's row, or the database has lost commits."""
+
+
+class MissingTablesError(RuntimeError):
+    """The database lacks the inbox's tables, or their upgrade."""
 
 
 class Trial(NamedTuple):
@@ -92,6 +99,8 @@ class Change(NamedTuple):
     """The hashes of parked keys, each with the key that its records get instead."""
     trial: Trial | None = None
     stop_reason: str | None = None
+    facts: Facts | None = None
+    """None leaves them as they are."""
 
 
 def hash_of(key: bytes | None) -> str | None:
@@ -107,7 +116,10 @@ class Store:
     """Each method that changes rows needs the `Execute` of a transaction."""
 
     def __init__(self, name: str, dialect: Dialect, prefix: str) -> None:
+        self.facts = FactStore(name, prefix)
         self._name = name
+        self._dialect: Dialect = dialect
+        self._prefix = prefix
         self._positions = prefix + POSITIONS.name
         self._parked = prefix + PARKED.name
         self._no_wait = " FOR UPDATE NOWAIT" if dialect == "postgresql" else ""
@@ -125,18 +137,48 @@ class Store:
         )
         return list(map(_position_row, found))
 
-    def add_partitions(self, execute: Execute, topic: str, partitions_count: int) -> None:
-        """Give each partition a row. A new topic begins at its oldest records, and an added partition at 0 (P10)."""
-        known = {row.partition: row for row in self.rows(execute) if row.topic == topic}
-        start = Position(known[min(known)].position.topic_id, 0) if known else Position()
-        common = {"inbox": self._name, "topic": topic, "topic_id": start.topic_id, "offset": start.offset}
-        if missing := [partition for partition in range(partitions_count) if partition not in known]:
-            execute(
-                f"""INSERT INTO {self._positions}
-                (inbox, topic, partition_id, stamp, topic_id, next_offset, parked_count)
-                VALUES (:inbox, :topic, :partition, :stamp, :topic_id, :offset, 0) ON CONFLICT DO NOTHING""",
-                [{**common, "partition": partition, "stamp": new_stamp()} for partition in missing],
+    def check_tables(self, execute: Execute) -> None:
+        if missing := missing_parts(TABLES, self._dialect, self._prefix, execute):
+            tables = [table.name for table in TABLES if table.name in missing]
+            raise MissingTablesError(
+                f"the database lacks the inbox's {', '.join(tables or missing)}. Call Inbox.create_tables, or run "
+                "Django's migrate or the SQL of tables_sql."
             )
+
+    def facts_of(self, execute: Execute, rows: Iterable[PositionRow]) -> dict[int, Facts]:
+        """Return the facts of these positions by their ids."""
+        stored = dict(self.facts.read(execute).values())
+        return {row.id: stored.get(row.id, Facts()) for row in rows}
+
+    def add_positions(self, execute: Execute, topic: str, changes: Mapping[int, Change]) -> None:
+        """Give partitions their first rows, after `FactStore.lock`. A row that exists by now stays as it is.
+
+        A row's id is random, because SQLite would give a deleted row's id to the next one, which would get its facts.
+        """
+        ids = {partition: new_stamp() >> 1 for partition in changes}
+        if not ids:
+            return
+        execute(
+            f"""INSERT INTO {self._positions}
+            (id, inbox, topic, partition_id, stamp, topic_id, next_offset, parked_count, stop_reason)
+            VALUES (:id, :inbox, :topic, :partition, :stamp, :topic_id, :offset, 0, :stop_reason)
+            ON CONFLICT DO NOTHING""",
+            [
+                {
+                    "id": ids[partition],
+                    "inbox": self._name,
+                    "topic": topic,
+                    "partition": partition,
+                    "stamp": new_stamp(),
+                    "topic_id": change.position.topic_id,
+                    "offset": change.position.offset,
+                    "stop_reason": change.stop_reason,
+                }
+                for partition, change in changes.items()
+            ],
+        )
+        facts = {(topic, number): StoredFacts(ids[number], new.facts or Facts()) for number, new in changes.items()}
+        self.facts.save(execute, facts)
 
     def blocked_keys(self, execute: Execute, row_id: int) -> set[str]:
         """Return the hashes of the keys that have a parked record."""
@@ -164,12 +206,13 @@ class Store:
             )
         return [ParkedRow(row[0], row[1], _decode_record(row[2])) for row in rows]
 
-    def first_records(self, execute: Execute, row_id: int) -> Iterator[Record]:
-        """Yield the first parked record of each key. Only a few are in memory at a time."""
-        first = f"FROM {self._parked} WHERE position_id = :id AND status <> 'blocked' AND key_hash IS NOT NULL"
+    def parked_records(self, execute: Execute, row_id: int, *, only_first: bool) -> Iterator[Record]:
+        """Yield a position's parked records, or `only_first` of each key. Only a few are in memory at a time."""
+        chosen = f"FROM {self._parked} WHERE position_id = :id"
+        chosen += " AND status <> 'blocked' AND key_hash IS NOT NULL" if only_first else ""
         numbers: list[int] = []
         numbers_bytes = 0
-        sizes = execute(f"SELECT number, length(record) {first}", {"id": row_id})
+        sizes = execute(f"SELECT number, length(record) {chosen}", {"id": row_id})
         for count, (number, size) in enumerate(sizes, 1):
             numbers.append(int(number))
             numbers_bytes += size
@@ -200,6 +243,8 @@ class Store:
             {**changed, "id": row.id, "former": row.stamp, "stamp": saved.stamp},
         ):
             raise MovedError
+        if change.facts is not None:
+            self.facts.save(execute, {(row.topic, row.partition): StoredFacts(row.id, change.facts)})
         for key_hash, key in change.decoded_keys:
             self._replace_key(execute, row.id, key_hash, key)
         if change.parks:
@@ -335,26 +380,23 @@ class Store:
                 rows += execute(f"{start} id IN ({', '.join(names)}) {end}", parameters)
         return [(row[0], row[1]) for row in rows]
 
-    def resume(self, execute: Execute, at: str | int, topic: str | None, partition: int | None) -> int:
-        """Let positions continue in the present log, and return their number. Only an offset moves a running one."""
-        offset = {"stored": "next_offset", "oldest": "NULL"}[at] if isinstance(at, str) else ":offset"
-        conditions = "" if isinstance(at, int) else " AND stop_reason IS NOT NULL"
-        conditions += "" if topic is None else " AND topic = :topic"
+    def lock_rows(self, execute: Execute, topic: str | None, partition: int | None) -> list[PositionRow]:
+        """Wait for the running transactions of these positions, or of all, and return their rows."""
+        conditions = "" if topic is None else " AND topic = :topic"
         conditions += "" if partition is None else " AND partition_id = :partition"
-        return len(
-            execute(
-                f"""UPDATE {self._positions} SET stamp = :stamp, stop_reason = NULL, topic_id = NULL,
-                next_offset = {offset}, leader_epoch = NULL, last_offset = NULL, last_timestamp = NULL
-                WHERE inbox = :inbox{conditions} RETURNING 1""",
-                {"inbox": self._name, "stamp": new_stamp(), "offset": at, "topic": topic, "partition": partition},
-            )
+        locked = execute(
+            f"UPDATE {self._positions} SET stamp = stamp WHERE inbox = :inbox{conditions} RETURNING id",
+            {"inbox": self._name, "topic": topic, "partition": partition},
         )
+        ids = {row_id for (row_id,) in locked}
+        return [row for row in self.rows(execute) if row.id in ids]
 
-    def reset(self, execute: Execute) -> None:
-        """Delete the positions and their parked records. The first statement waits for the running transactions."""
-        deleted = execute(f"DELETE FROM {self._positions} WHERE inbox = :inbox RETURNING id", {"inbox": self._name})
-        if deleted:
-            execute(f"DELETE FROM {self._parked} WHERE position_id = :id", [{"id": row_id} for (row_id,) in deleted])
+    def take_parked(self, execute: Execute, row: PositionRow) -> Iterator[Record]:
+        """Yield the parked records of a locked position, and then delete them."""
+        if row.parked_count:
+            yield from self.parked_records(execute, row.id, only_first=False)
+            execute(f"DELETE FROM {self._parked} WHERE position_id = :id", {"id": row.id})
+            execute(f"UPDATE {self._positions} SET parked_count = 0 WHERE id = :id", {"id": row.id})
 
 
 def _encoded(record: Record) -> SecretBytes:

@@ -1,6 +1,7 @@
 """The inbox's tables. All inboxes of a database share them.
 
-Applications have these tables in their databases, so a change needs a further migration in `django_inbox`.
+Applications have these tables in their databases, so a change needs a further migration in `django_inbox`. Instances
+of the previous release use them during a deployment, so an upgrade changes no column.
 """
 
 from typing import Final
@@ -53,4 +54,26 @@ PARKED: Final = Table(
         ),
     ),
 )
-TABLES: Final = (POSITIONS, PARKED)
+FACTS: Final = Table(
+    "kraft_inbox_facts",  # one row for each partition, and one for its whole inbox with an empty topic and partition -1
+    (
+        Column("id", "counter"),
+        Column("inbox", "text"),
+        Column("topic", "text"),
+        Column("partition_id", "number"),
+        Column("database_id", "text", is_nullable=True),  # random, and only in the row of the whole inbox
+        Column("position_id", "number", is_nullable=True),  # this and all further columns are only for a partition
+        Column("chosen_ms", "number", is_nullable=True),  # this and all further columns are `facts.Facts`
+        Column("overruled_offset", "number", is_nullable=True),
+        Column("first_topic_id", "text", is_nullable=True),
+        Column("first_offset", "number", is_nullable=True),
+        Column("has_lost_records", "number", is_nullable=True),
+        Column("repeat_topic_id", "text", is_nullable=True),
+        Column("reset_end", "number", is_nullable=True),
+        Column("reset_loss_mark", "number", is_nullable=True),
+        Column("unapplied_offsets", "text", is_nullable=True),  # separated by blanks
+        Column("restored_end", "number", is_nullable=True),
+    ),
+    (Index("kraft_inbox_facts_partition", ("inbox", "topic", "partition_id"), is_unique=True),),
+)
+TABLES: Final = (POSITIONS, PARKED, FACTS)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Final
 
+from kraft_log.core.inbox.held_rows import place_of
 from kraft_log.core.inbox.problems import first_line
 from kraft_log.core.inbox.series import scope_of
 from kraft_log.core.inbox.store import Verdict
@@ -57,7 +58,7 @@ def report(name: str, record: Record, failure: Failure, run: int, verdict: Verdi
         fate = "and waits for a person"
     else:
         fate = f"and runs again in {verdict.delay_s:g} s"
-    line = f"inbox {name}: {record.topic}-{record.partition} offset {record.offset} has failed, {fate}"
+    line = f"inbox {name}: {place_of([record])} has failed, {fate}"
     if failure.cause == "lock" or isinstance(deciding_error(failure.error), Reject | Retry):
         log.warning("%s: %s", line, first_line(deciding_error(failure.error)))
     else:
@@ -66,13 +67,12 @@ def report(name: str, record: Record, failure: Failure, run: int, verdict: Verdi
 
 def report_after_commit(name: str, records: Sequence[Record], failure: Failure) -> None:
     """Log the error of a function that has run after the commit of these records."""
-    first = records[0]
-    which = f"offset {first.offset} is" if len(records) == 1 else f"offsets {first.offset} to {records[-1].offset} are"
+    verb = "is" if len(records) == 1 else "are"
     line = (
-        f"inbox {name}: {first.topic}-{first.partition} {which} applied, but a function has failed after the commit. "
+        f"inbox {name}: {place_of(records)} {verb} applied, but a function has failed after the commit. "
         "It is not retried, and the later functions of that transaction may not have run."
     )
-    _report_error(name, first, failure, 1, line)
+    _report_error(name, records[0], failure, 1, line)
 
 
 def _report_error(name: str, record: Record, failure: Failure, run: int, line: str) -> None:

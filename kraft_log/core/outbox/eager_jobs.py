@@ -6,6 +6,7 @@ from typing import Final, Literal
 
 from kraft_log.core.databases.access import wait_in_blocking, with_blocking
 from kraft_log.core.databases.after_commit import call_after_commit
+from kraft_log.core.outbox.repeats import count_repeated_row
 from kraft_log.core.outbox.rows import row_ref
 
 _ID_PREFIX: Final = 16 * "0"
@@ -21,7 +22,8 @@ def run_after_commit(tx: object, topic: str, run: Callable[[], object]) -> str:
         run()
 
     _uncommitted_ids.add(row_id)
-    call_after_commit(tx, on_commit)
+    if count_repeated_row() is None:  # a row would not leave either
+        call_after_commit(tx, on_commit)
     return row_ref(topic, row_id)
 
 

@@ -15,6 +15,7 @@ from msgspec import Struct
 from kraft_log._durations import in_seconds
 from kraft_log.core.access.secret import Secret, SecretBytes
 from kraft_log.core.databases.access import link_of, with_blocking
+from kraft_log.core.outbox.repeats import count_repeated_row
 from kraft_log.core.producing.rows import check_topic, to_row
 from kraft_log.core.producing.writers import to_entry
 from kraft_log.core.tasks.task_declaration import Declaration  # noqa: TC001 - msgspec reads the annotation
@@ -32,8 +33,8 @@ _TOPIC_NAME: Final = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 _REF: Final = re.compile(rf"{_TOPIC_NAME.pattern}:outbox:([0-9a-f]{{32}})")
 DELAY_S_MAX: Final = 100 * 366 * 86400
 _INSERT: Final = """
-    INSERT INTO {schema}kraft_outbox (id, status, due_ms, topic, key, key_hash, value, details)
-    VALUES (:id, :status, coalesce(:at_ms, {now} + :delay_ms), :topic, :key, :key_hash, :value, :details)"""
+    INSERT INTO {schema}kraft_outbox (id, status, due_ms, topic, key, key_hash, value, details, error)
+    VALUES (:id, :status, coalesce(:at_ms, {now} + :delay_ms), :topic, :key, :key_hash, :value, :details, :error)"""
 
 
 class Schema(Struct, frozen=True, omit_defaults=True):
@@ -107,6 +108,7 @@ class NewRow:
             "key_hash": None if row.key is None else _key_hash(topic, row.key),
             "value": None if row.value is None else SecretBytes(row.value),
             "details": Details(headers, partition, row.timestamp, schema, queue).text(),
+            "error": None,
         }
 
     def insert(self, tx: object, place: Place | None = None) -> str:
@@ -114,8 +116,13 @@ class NewRow:
         link = link_of(tx, None if place is None else place.database)
         link.check_rollback()
         prefix = "" if place is None else place.prefix_for(link)
+        parameters = self._parameters
+        if (repeat := count_repeated_row()) is not None:
+            if repeat.doubt is None:
+                return self._ref
+            parameters = {**parameters, "status": "in_doubt", "error": repeat.doubt}
         try:
-            link.execute(_INSERT.replace("{schema}", prefix), self._parameters)
+            link.execute(_INSERT.replace("{schema}", prefix), parameters)
         except Exception:
             if place is not None:
                 place.forget()  # the table may have moved

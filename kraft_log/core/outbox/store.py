@@ -222,7 +222,8 @@ class _Transaction:
             )
 
     def retry(self, condition: str, parameters: Mapping[str, object]) -> int:
-        statement = f"UPDATE {{schema}}kraft_outbox SET status = 'waiting', error = NULL WHERE {condition}"
+        status = "CASE WHEN due_ms > {now} THEN 'delayed' ELSE 'waiting' END"  # an inbox's row may still have a delay
+        statement = f"UPDATE {{schema}}kraft_outbox SET status = {status}, error = NULL WHERE {condition}"
         rows = self.execute(f"{statement} RETURNING key_hash", parameters)
         self.unblock(key_hash for (key_hash,) in rows)
         return len(rows)
@@ -425,7 +426,7 @@ class Store:
                 return None
             change.execute(
                 "UPDATE {schema}kraft_outbox SET status = 'in_doubt', error = :error "
-                "WHERE status <> 'delayed' OR due_ms <= {now}",
+                "WHERE status <> 'in_doubt' AND (status <> 'delayed' OR due_ms <= {now})",
                 {"error": error},
             )
             change.execute(

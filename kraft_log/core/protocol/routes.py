@@ -284,10 +284,10 @@ class Routes:
     ) -> Call[None]:
         """Commit the records that an instance has processed.
 
-        `offset` names the last processed record, so the group continues at the next record. Without a body, the
-        request commits all records that the instance has returned. For the clients of a REST proxy,
-        `http.proxy.dialect` can change the meaning of `offset`, and the dialect `confluent` responds with 200 and
-        an empty list.
+        `offset` names the last processed record, so the group continues at the next record, and after -1 at
+        offset 0. Without a body, the request commits all records that the instance has returned. For the clients
+        of a REST proxy, `http.proxy.dialect` can change the meaning of `offset`, and the dialect `confluent`
+        responds with 200 and an empty list.
         """
         return build(
             f"POST /consumers/{segment(group)}/instances/{segment(instance)}/offsets",

@@ -28,8 +28,10 @@ print("imported")
 inbox = Inbox(sqlalchemy.create_engine("sqlite:///app.db"), NAME, retry_delays_s=(), time_limit_s=2)
 async_inbox = Inbox(create_async_engine("sqlite+aiosqlite:///app.db"), NAME, retry_delays_s=())
 empty = Inbox(sqlalchemy.create_engine("sqlite:///empty.db"), NAME)
+unmigrated = Inbox(sqlalchemy.create_engine("sqlite:///empty.db"), NAME)
 
 @inbox.on(NAME, str)
+@unmigrated.on(NAME, str)
 def note(tx, event):
     tx.execute(sqlalchemy.text("INSERT INTO notes (event) VALUES (:event)"), {"event": event})
     assert event != "bad" or os.path.exists("fixed"), "it is bad"
@@ -129,7 +131,8 @@ def test_a_stopped_partition_is_resumed_or_reset_from_a_shell(shop, kraft):
     assert "recreated or restored" in kraft("inbox status app:inbox")
     assert kraft("inbox resume app:inbox --at oldest -y") == "Resumed 1 partition.\n"
     shop.twin.drain()
-    kraft("inbox reset app:inbox -y")
+    assert "a rebuild would be incomplete" in kraft("inbox reset app:inbox -y", code=1)
+    kraft("inbox reset app:inbox --accept-loss -y")
     shop.twin.drain()
     assert shop.notes() == "a1 a2 a2"
 
@@ -174,6 +177,8 @@ def test_a_handler_that_holds_the_gil_is_killed_and_its_record_is_parked(shop, s
         ("inbox status app:missing", 3, "app has no missing"),
         ("inbox status app:empty", 1, "no such table: kraft_inbox"),
         ("inbox retry app:inbox", 2, "--failed"),
+        ("inbox resume app:inbox --at 7 --topic other -p 0 -y", 1, "has no position in other-0"),
+        ("work --inbox app:unmigrated --drain", 1, "Call Inbox.create_tables"),
         ("inbox resume app:inbox --at 7", 2, "needs --topic and --partition"),
     ],
 )

@@ -131,6 +131,20 @@ def check_a_reset_commits_with_the_callers_transaction(app):
     assert (app.call(inbox, "drain"), notes(app)) == (1, "a1")
 
 
+def check_a_rebuild_leaves_out_the_outbox_rows_of_applied_records(app):
+    output = app.new_topic()
+    send = app.outbox.asend if app.set_up.is_async else app.outbox.send
+    inbox = new_inbox(app, "a1 b1", lambda event: [lambda tx: send(tx, output, event)])
+    app.call(inbox, "drain")
+    app.client.send(app.topic, '"c1"')
+    with app.transaction() as tx:
+        app.call(inbox, "reset", tx)
+        app.execute(tx, "DELETE FROM notes")
+    assert app.call(inbox, "drain") == 3
+    app.call(app.outbox, "relay", drain=True)
+    assert [record.text for record in app.client.read(output)] == ["a1", "b1", "c1"]
+
+
 def check_a_recreated_topic_is_resumed(app):
     inbox = new_inbox(app, "a1")
     app.call(inbox, "drain")
@@ -149,13 +163,18 @@ def check_a_test_of_django_sees_its_handlers_writes_and_rolls_them_back(app):
     from django import test  # noqa: PLC0415 - only this set-up needs it
     from django.core.management import call_command  # noqa: PLC0415 - as above
 
-    inbox = new_inbox(app, "a1 b1", lambda event: ["SELECT * FROM missing"] if event == "b1" else ())
-    atomics = test.TestCase._enter_atomics()
-    try:
-        inbox.handle(app.topic, '"z1"')
-        assert (inbox.drain(), notes(app), parked(app, inbox)) == (1, "z1 a1", {"b1": "failed"})
-    finally:
-        test.TestCase._rollback_atomics(atomics)
+    def steps(event):
+        return ["SELECT * FROM missing"] if event == "b1" else [lambda tx: app.outbox.send(tx, "mails", event)]
+
+    inbox = new_inbox(app, "a1 b1", steps)
+    for _ in range(3):  # the tests share the cluster, so the later ones find the commits of the earlier ones
+        atomics = test.TestCase._enter_atomics()
+        try:
+            inbox.handle(app.topic, '"z1"')
+            assert (inbox.drain(), notes(app), parked(app, inbox)) == (1, "z1 a1", {"b1": "failed"})
+            assert (len(app.outbox.waiting_rows()), app.outbox.failed_rows()) == (2, [])
+        finally:
+            test.TestCase._rollback_atomics(atomics)
     assert (notes(app), parked(app, inbox)) == ("", {})
     call_command("makemigrations", check=True, verbosity=0)
     call_command("flush", interactive=False, verbosity=0)

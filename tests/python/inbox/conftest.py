@@ -15,6 +15,7 @@ def _short_waits(monkeypatch):
     monkeypatch.setattr(runner, "PAUSE_S_MAX", 0.1)
     monkeypatch.setattr(pages, "WAIT_MS", 100)
     monkeypatch.setattr(membership, "HEARTBEAT_S", 0.2)
+    monkeypatch.setattr(membership, "MEMBERS_INTERVAL_S", 0.2)
 
 
 @pytest.fixture

@@ -251,6 +251,8 @@ def in_plain_loop(app, handler):
                 app.wait(app.new_session().run_sync(in_session, number))
             else:
                 contextvars.copy_context().run(in_session, app.new_session(), number)
+        if app.set_up.is_sqlite and app.set_up.library != "django":  # the pool would keep a failed commit's transaction
+            app.wait(app.database.dispose())
     return take_rows(app), ran
 
 

@@ -95,7 +95,7 @@ def check_a_write_to_another_database_fails_before_it_is_made():
         Audit().save,
         lambda: Audit.objects.bulk_create([Audit()]),
         Audit.objects.get_or_create,
-        lambda: Account.objects.get().audit_set.create(),
+        lambda: Account.objects.get().audit_set.create(account_id=1),
     )
     for write in writes:
         with pytest.raises(RuntimeError, match=r"Audit to the database 'audit'.*on_commit.*using"):

@@ -24,10 +24,10 @@ class Shop:
         counter = "INTEGER" if engine.name == "sqlite" else "SERIAL"
         self.query(f"CREATE TABLE notes (number {counter} PRIMARY KEY, event TEXT)")
 
-    def inbox(self, handler=None, *, model=str, many=False, name=None, engine=None, **options):
+    def inbox(self, handler=None, *, model=str, many=False, start=None, name=None, engine=None, **options):
         options.setdefault("retry_delays_s", ())
         inbox = Inbox(engine or self.engine, name or self.topic, client=self.client, **options)
-        inbox.on(self.topic, model, many=many)(handler or (self.handle_many if many else self.handle))
+        inbox.on(self.topic, model, many=many, start=start)(handler or (self.handle_many if many else self.handle))
         inbox.create_tables()
         return inbox
 
@@ -52,6 +52,18 @@ class Shop:
 
     def notes(self):
         return " ".join(event for (event,) in self.query("SELECT event FROM notes ORDER BY number"))
+
+    def consume(self, count):
+        """Apply and commit the next records as a consumer of the inbox's group."""
+        with self.client.consume(self.topic, group=self.topic) as records:
+            for _ in range(count):
+                event = records.poll(60).json()
+                with self.engine.begin() as tx:
+                    note(tx, event)
+            records.commit()
+
+    def trim(self, offset, partition=0):
+        self.client.api.trim_partition(self.topic, partition, {"before_offset": offset})
 
     def recreate_topic(self, partitions=1):
         self.client.delete_topic(self.topic)

@@ -43,7 +43,11 @@ async def test_an_unclean_election_stops_a_running_inbox_that_has_applied_a_lost
             await node.admin(ElectLeadersRequest(election="UNCLEAN"), timeout_s=30)
             await append(3, "new1", "new2")
             await until(lambda: inbox.status().stopped_partitions)
-            assert "has lost its records from offset 1 on" in inbox.status().stopped_partitions["t-0"]
+            advice = inbox.status().stopped_partitions["t-0"]
+            assert "has lost its records from offset 1 on" in advice
+            assert "--topic t --partition 0 --at 1`" in advice
+            with pytest.raises(RuntimeError, match="can't continue at a stored offset"):
+                inbox.resume("stored")
             inbox.resume(1, topic="t", partition=0)
             await until(lambda: shop.notes() == "kept lost new1 new2")
             await asyncio.to_thread(stack.close)  # the nodes run on this loop

@@ -20,10 +20,6 @@ def lag(shop):
     return shop.client.api.get_consumer_group_lag_summary(shop.topic)["total_lag"]
 
 
-def trim(shop, offset, partition=0):
-    shop.client.api.trim_partition(shop.topic, partition, {"before_offset": offset})
-
-
 @pytest.mark.ci
 def test_each_record_is_applied_once_and_leaves_no_row(shop):
     """eventuate-tram/eventuate-tram-core#46 and JasperFx/wolverine#3116: the table of handled messages grows."""
@@ -61,7 +57,9 @@ def test_a_recreated_topic_stops_the_inbox_until_it_is_resumed(shop):
     shop.send("a2 b2 b3")
     with pytest.raises(RuntimeError, match=r"recreated or restored.*kraft inbox resume"):
         inbox.drain()
-    assert (shop.notes(), inbox.resume("oldest", topic="other"), inbox.resume("oldest")) == ("b1", 0, 1)
+    assert shop.notes() == "b1"
+    assert inbox.resume("oldest", topic="other") == 0
+    assert inbox.resume("oldest") == 1
     inbox.drain()
     assert (shop.notes(), parked(inbox)) == ("b1 b2 b3", {"a1": "failed", "a2": "blocked"})
     assert (inbox.resume("oldest"), inbox.status().stopped_partitions) == (0, {})
@@ -97,6 +95,10 @@ def test_a_log_that_ends_before_the_stored_offset_stays_stopped_when_it_has_grow
     shop.send("a4 a5 a6")
     with pytest.raises(RuntimeError):
         inbox.drain()
+    with pytest.raises(RuntimeError, match=r"can't continue at a stored offset.*--partition 0 --at OFFSET"):
+        inbox.resume("stored")
+    with pytest.raises(LookupError, match="no position in"):
+        inbox.resume(1, topic=shop.topic, partition=1)
     inbox.resume(1, topic=shop.topic, partition=0)
     inbox.drain()
     assert shop.notes() == "a1 a2 a3 a4 a5 a6"
@@ -137,12 +139,12 @@ def test_deleted_records_stop_only_their_partition(sqlite_shop):
     shop = sqlite_shop
     shop.recreate_topic(partitions=2)
     shop.send("a1 a2", partition=0)
-    trim(shop, 1)
+    shop.trim(1)
     inbox = shop.inbox()
     assert inbox.drain() == 1  # a new inbox begins with the oldest record
     shop.send("a3 a4", partition=0)
     shop.send("b1", partition=1)
-    trim(shop, 3)
+    shop.trim(3)
     with pytest.raises(RuntimeError, match="deleted offsets 2 to 2"):
         inbox.drain()
     assert (shop.notes(), inbox.resume("oldest"), inbox.drain(), shop.notes()) == ("a2 b1", 1, 1, "a2 b1 a4")
@@ -160,7 +162,7 @@ def test_an_added_partition_is_read_from_its_start(sqlite_shop):
         wait_until(lambda: shop.notes() == "a1 b1")
     shop.client.api.update_partition_count(shop.topic, {"partitions_count": 3})
     shop.send("c1 c2", partition=2)
-    trim(shop, 1, partition=2)
+    shop.trim(1, partition=2)
     with pytest.raises(RuntimeError, match=r"-2 has stopped.*deleted offsets 0 to 0"):
         inbox.drain()
 
@@ -175,7 +177,7 @@ def test_gaps_between_offsets_are_passed_and_leave_no_lag(sqlite_shop):
     inbox = shop.inbox()
     assert (inbox.drain(), shop.notes(), lag(shop)) == (2, "a1 a2", 0)
     [(offset,)] = shop.query("SELECT next_offset FROM kraft_inbox_positions")
-    trim(shop, offset)
+    shop.trim(offset)
     assert inbox.drain() == 0
 
 
@@ -219,15 +221,20 @@ def test_a_restored_database_reads_again_and_says_so(shop, caplog):
 
 
 @pytest.mark.regression
-@pytest.mark.parametrize("to", ["earliest", "latest"])
-def test_a_seek_of_the_group_changes_nothing(sqlite_shop, to):
+def test_a_seek_of_the_group_moves_no_position(sqlite_shop):
     shop = sqlite_shop
     shop.send("a1")
     inbox = shop.inbox()
     inbox.drain()
     shop.send("a2")
-    shop.client.api.reset_consumer_group_offsets(shop.topic, {"to": to, "topics": [shop.topic]})
+    shop.client.api.reset_consumer_group_offsets(shop.topic, {"to": "earliest", "topics": [shop.topic]})
     assert (inbox.drain(), shop.notes(), lag(shop)) == (1, "a1 a2", 0)
+    shop.send("a3")
+    shop.client.api.reset_consumer_group_offsets(shop.topic, {"to": "latest", "topics": [shop.topic]})
+    with pytest.raises(RuntimeError, match=r"moved by a seek.*--at stored"):
+        inbox.drain()
+    assert inbox.resume("stored") == 1
+    assert (inbox.drain(), shop.notes(), lag(shop)) == (1, "a1 a2 a3", 0)
 
 
 @pytest.mark.ci

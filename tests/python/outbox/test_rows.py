@@ -3,6 +3,8 @@
 import asyncio
 import datetime as dt
 import json
+import zlib
+from collections import Counter
 
 import pytest
 import sqlalchemy as sa
@@ -147,3 +149,22 @@ def test_mistakes_are_refused_before_any_insert(sqlite_engine):
         for message, mistake in mistakes.items():
             with pytest.raises((TypeError, ValueError), match=message):
                 mistake()
+
+
+@pytest.mark.regression
+def test_the_manuals_recipe_keeps_the_partitions_that_librdkafka_has_given_the_keys(
+    outbox, engine, kraft_cluster, kraft_client
+):
+    confluent_kafka = pytest.importorskip("confluent_kafka")
+    topic = kraft_cluster.create_topic(partitions=7)
+    keys = [f"customer-{number}".encode() for number in range(23)]
+    producer = confluent_kafka.Producer({"bootstrap.servers": kraft_cluster.bootstrap_servers})
+    for key in keys:
+        producer.produce(topic, b"before", key)
+    assert producer.flush(60) == 0
+    with engine.begin() as tx:
+        for key in keys:
+            outbox.send(tx, topic, "after", key=key, partition=zlib.crc32(key) % 7)
+    outbox.relay(drain=True)
+    places = Counter((record.key, record.partition) for record in kraft_client.read(topic))
+    assert list(places.values()) == 23 * [2]
