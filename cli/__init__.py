@@ -18,7 +18,7 @@ A command that has modules of its own lies in their folder:
 - `backups/`: `kraft backup` and `kraft restore`.
 - `diagnosis/`: `kraft status` and `kraft doctor`.
 - `ephemeral/`: `kraft up --ephemeral`.
-- `jobs/`: `kraft work`, `kraft inbox` and `kraft group retry`.
+- `jobs/`: `kraft work`, `kraft outbox`, `kraft inbox` and `kraft group retry`.
 - `kafka_tools/`: `kraft shims`, and Kafka's tools.
 - `machines/`: `kraft init`.
 - `membership/`: `kraft node`.

@@ -13,9 +13,11 @@ It works with SQLAlchemy and Django, on PostgreSQL and SQLite.
 from __future__ import annotations
 
 import contextlib
+import datetime as dt  # noqa: TC003 - msgspec reads the annotations
 import functools
+import itertools
 import threading
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, Unpack
 
 from msgspec import Struct
 
@@ -30,14 +32,17 @@ from kraft_log.core.databases.database import in_thread
 from kraft_log.core.databases.dialects import check_dialect
 from kraft_log.core.databases.own_connection import OwnConnection
 from kraft_log.core.databases.places import Place
+from kraft_log.core.databases.selection import check_limit, selection_of, summary_of, time_of
 from kraft_log.core.inbox import moves
 from kraft_log.core.inbox.attempts import Attempts
 from kraft_log.core.inbox.group_reads import read_commits
 from kraft_log.core.inbox.handlers import Handler
+from kraft_log.core.inbox.parked_store import ParkedStore
 from kraft_log.core.inbox.runner import Plan, Runner, why_stopped
 from kraft_log.core.inbox.series import Work
 from kraft_log.core.inbox.store import Store
 from kraft_log.core.inbox.tables import POSITIONS, TABLES
+from kraft_log.core.inbox.verdicts import RetryRules
 from kraft_log.core.queues.handlers import enable_log
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.blocking_runtime import run
@@ -46,7 +51,6 @@ from kraft_log.records import Record, to_bytes, to_headers
 from kraft_log.tasks import _default_client
 
 if TYPE_CHECKING:
-    import datetime as dt
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     import sqlalchemy
@@ -54,6 +58,7 @@ if TYPE_CHECKING:
     from kraft_log.core.databases.database import Execute
     from kraft_log.core.inbox.store import PositionRow
     from kraft_log.core.queues.worker import Stop
+    from kraft_log.failed_work import FailureFilters, FailureSummary
 
 __all__ = ["Inbox", "InboxStatus", "ParkedRecord", "add_tables", "tables_sql"]
 
@@ -62,6 +67,10 @@ F = TypeVar("F", bound="Callable[..., object]")
 
 _SECONDS_MAX: Final = 7 * 24 * 3600
 _OFFSET_MAX: Final = 2**63 - 1
+_ENDLESS_DELAY_S_MIN: Final = 1
+_FAILING: Final = ("retrying", "failed")
+_STATUSES: Final = {"all": _FAILING, "failed": ("failed",), "ids": _FAILING}
+_STATUSES_TO_DROP: Final = {**_STATUSES, "ids": (*_FAILING, "blocked")}
 
 
 @methods_hide_locals
@@ -78,6 +87,7 @@ class Inbox:
         name: str,
         *,
         retry_delays_s: Sequence[float | dt.timedelta] = (1, 10, 60, 300),
+        max_deliveries: int | None = None,
         time_limit_s: float | dt.timedelta = 30,
         max_parked: int = 10_000,
         client: Client | None = None,
@@ -86,9 +96,12 @@ class Inbox:
 
         A `sessionmaker` or `async_sessionmaker` also works, and gives the handlers its sessions with their listeners.
 
-        `name` is the inbox's name in its tables, and that of its consumer group. A record that fails is retried once
-        after each of the `retry_delays_s`. A handler fails if it runs longer than `time_limit_s`. A partition stops
-        while it has `max_parked` parked records. The default `client` is a `Client()` that is created at its first use.
+        `name` is the inbox's name in its tables, and that of its consumer group. A record that fails is retried after
+        each of the `retry_delays_s`, of which the last repeats, until it has run `max_deliveries` times. With an empty
+        list it is not retried. A record that hangs or kills its process gets only one retry for each delay.
+
+        A handler fails if it runs longer than `time_limit_s`. A partition stops while it has `max_parked` parked
+        records. The default `client` is a `Client()` that is created at its first use.
         """
         if not name or not isinstance(name, str) or not name.isprintable():
             raise ValueError(f"an inbox needs a name, such as 'billing', not {name!r}")
@@ -96,15 +109,13 @@ class Inbox:
             raise TypeError(f"client must be a kraft_log.Client, also for async code, not {type(client).__name__}")
         if type(max_parked) is not int or max_parked < 1:
             raise ValueError(f"max_parked must be a whole number from 1, not {max_parked!r}")
-        if isinstance(retry_delays_s, str) or not hasattr(retry_delays_s, "__iter__"):
-            raise TypeError(f"retry_delays_s must be a list such as [1, 10, 60], not {retry_delays_s!r}")
-        delays_s = [_checked_seconds("retry_delays_s", delay, least=0) for delay in retry_delays_s]
+        rules = _checked_rules(retry_delays_s, max_deliveries)
         engine, sessionmaker = split_sessionmaker(database)
         self._database = database_of(engine)
         self._place = Place(self._database, POSITIONS.name)
         self._handlers: dict[str, Handler] = {}
         limit_s = _checked_seconds("time_limit_s", time_limit_s, least=0.01)
-        self._plan = Plan(name, self._handlers, sessionmaker, delays_s, limit_s, max_parked)
+        self._plan = Plan(name, self._handlers, sessionmaker, rules, limit_s, max_parked)
         self._given_client = client
 
     def __repr__(self) -> str:
@@ -172,8 +183,9 @@ class Inbox:
     def drain(self) -> int:
         """Apply the records that the topics have now and the retries that are due, and return their number. For tests.
 
-        A handler's exception is logged, and its record is parked. The call raises the error of an outage, and
-        RuntimeError if a partition has stopped, or if the group keeps a consumer or an instance of another database.
+        A handler's exception is logged, and its record is parked. The call does not wait for a record that has failed
+        again. It raises the error of an outage, and RuntimeError if a partition has stopped, or if the group keeps a
+        consumer or an instance of another database.
         """
         return self._run(threading.Event(), drain=True).applied_count
 
@@ -224,37 +236,70 @@ class Inbox:
         """Do the same as `status`."""
         return await in_thread(self._database, self.status)
 
-    def parked(self, limit: int = 100) -> list[ParkedRecord]:
-        """Return the oldest parked records. The blocked ones come after all others."""
-        if type(limit) is not int or not 0 <= limit <= _OFFSET_MAX:
-            raise ValueError(f"limit must be a whole number from 0, not {limit!r}")
-        return [ParkedRecord(*row) for row in self._store().parked(self._database.read, limit)]
+    def parked(self, limit: int = 100, **filters: Unpack[FailureFilters]) -> list[ParkedRecord]:
+        """Return the oldest parked records that match the filters. The blocked ones come after all others."""
+        return self._listed("all", limit, **filters)
 
-    async def aparked(self, limit: int = 100) -> list[ParkedRecord]:
+    async def aparked(self, limit: int = 100, **filters: Unpack[FailureFilters]) -> list[ParkedRecord]:
         """Do the same as `parked`."""
-        return await in_thread(self._database, lambda: self.parked(limit))
+        return await in_thread(self._database, lambda: self.parked(limit, **filters))
 
-    def retry(self, records: Literal["failed"] | Iterable[str]) -> int:
+    def summary(self, **filters: Unpack[FailureFilters]) -> list[FailureSummary]:
+        """Count the parked records that match the filters by their kind of failure. Blocked ones are left out."""
+        return self._summary("all", **filters)
+
+    async def asummary(self, **filters: Unpack[FailureFilters]) -> list[FailureSummary]:
+        """Do the same as `summary`."""
+        return await in_thread(self._database, lambda: self.summary(**filters))
+
+    def retry(
+        self,
+        records: Literal["all", "failed"] | Iterable[str],
+        *,
+        dry_run: bool = False,
+        **filters: Unpack[FailureFilters],
+    ) -> int:
         """Have parked records run again now, with all their retries, and return their number.
 
-        `records` is `"failed"` or a list of ids. A blocked record is left out, because it runs after its key's first.
+        `records` is `"failed"`, a list of ids, or `"all"`, which adds those that are still retrying. A blocked record
+        is left out, because it runs after its key's first. With `dry_run`, the records are only counted.
         """
-        return self._write(functools.partial(self._store().retry, ids=_chosen(records)))
+        ids = list(self._statuses("retry", records, **filters))
+        return len(ids) if dry_run else self._write(functools.partial(self._store().retry, ids=ids))
 
-    async def aretry(self, records: Literal["failed"] | Iterable[str]) -> int:
+    async def aretry(
+        self,
+        records: Literal["all", "failed"] | Iterable[str],
+        *,
+        dry_run: bool = False,
+        **filters: Unpack[FailureFilters],
+    ) -> int:
         """Do the same as `retry`."""
-        return await in_thread(self._database, lambda: self.retry(records))
+        return await in_thread(self._database, lambda: self.retry(records, dry_run=dry_run, **filters))
 
-    def drop(self, records: Literal["failed"] | Iterable[str]) -> int:
+    def drop(
+        self,
+        records: Literal["all", "failed"] | Iterable[str],
+        *,
+        dry_run: bool = False,
+        **filters: Unpack[FailureFilters],
+    ) -> int:
         """Delete parked records without applying them, and return their number. Their keys' next records then run.
 
-        `records` is `"failed"` or a list of ids.
+        The arguments are those of `retry`. A blocked record is dropped only by its id.
         """
-        return self._write(functools.partial(self._store().drop, ids=_chosen(records)))
+        ids = list(self._statuses("drop", records, **filters))
+        return len(ids) if dry_run else self._write(functools.partial(self._store().drop, ids=ids))
 
-    async def adrop(self, records: Literal["failed"] | Iterable[str]) -> int:
+    async def adrop(
+        self,
+        records: Literal["all", "failed"] | Iterable[str],
+        *,
+        dry_run: bool = False,
+        **filters: Unpack[FailureFilters],
+    ) -> int:
         """Do the same as `drop`."""
-        return await in_thread(self._database, lambda: self.drop(records))
+        return await in_thread(self._database, lambda: self.drop(records, dry_run=dry_run, **filters))
 
     def resume(
         self, at: Literal["stored", "oldest", "group"] | int, *, topic: str | None = None, partition: int | None = None
@@ -331,8 +376,37 @@ class Inbox:
         link = link_of(tx, self._database)
         return Store(self._plan.name, link.dialect, self._place.prefix_for(link)), link.execute
 
-    def _store(self) -> Store:
-        return Store(self._plan.name, self._database.dialect, self._place.prefix(self._database.read))
+    def _statuses(
+        self, verb: str, records: str | Iterable[str], /, **filters: Unpack[FailureFilters]
+    ) -> dict[str, str]:
+        """Return the status of each record that `retry` or `drop` would change, by its id."""
+        selection = selection_of(records, _STATUSES_TO_DROP if verb == "drop" else _STATUSES, filters)
+        return {item.id: item.status for item in self._store().select(self._database.read, selection)}
+
+    def _summary(self, records: str | Iterable[str], /, **filters: Unpack[FailureFilters]) -> list[FailureSummary]:
+        return summary_of(self._store().select(self._database.read, selection_of(records, _STATUSES, filters)))
+
+    def _listed(self, records: str, limit: int, /, **filters: Unpack[FailureFilters]) -> list[ParkedRecord]:
+        check_limit(limit)
+        selections = [selection_of(records, _STATUSES, filters)]
+        if records == "all":
+            selections.append(selections[0]._replace(statuses=("blocked",)))
+        items = (item for selection in selections for item in self._store().select(self._database.read, selection))
+        return self._load([item.id for item in itertools.islice(items, limit)])
+
+    def _load(self, ids: Sequence[str]) -> list[ParkedRecord]:
+        rows = self._store().load(self._database.read, ids)
+        return [ParkedRecord(row[0], row[1], row[2], row[3], row[4], time_of(row[5])) for row in rows]
+
+    def _preview(
+        self, verb: str, records: str | Iterable[str], limit: int, /, **filters: Unpack[FailureFilters]
+    ) -> tuple[int, list[ParkedRecord]]:
+        """Return the number of the records that `retry` or `drop` would change, and the first of them."""
+        ids = list(self._statuses(verb, records, **filters))
+        return len(ids), self._load(ids[:limit])
+
+    def _store(self) -> ParkedStore:
+        return ParkedStore(self._plan.name, self._database.dialect, self._place.prefix(self._database.read))
 
     def _write(self, work: Callable[[Execute], T]) -> T:
         return self._database.transact(lambda link: work(link.execute))
@@ -381,7 +455,7 @@ class Inbox:
     def _figures(self, connection: OwnConnection) -> dict[str, float]:
         """Read the metrics' values. Unlike the application's pool, the connection has a time limit."""
         with unsampled():
-            store = Store(self._plan.name, self._database.dialect, self._place.prefix(connection.read))
+            store = ParkedStore(self._plan.name, self._database.dialect, self._place.prefix(connection.read))
             rows = store.counts(connection.read)
         return {
             "inbox_parked_records": sum(count for _, count, _ in rows),
@@ -412,11 +486,16 @@ class ParkedRecord(Struct, frozen=True):
 
     id: str
     status: Literal["retrying", "failed", "blocked"]
-    """A `failed` record has no retry left. A `blocked` record waits behind an earlier one of its key."""
+    """A `retrying` record runs again by itself, and a `failed` one waits for a person.
+
+    A `blocked` record waits behind an earlier one of its key.
+    """
     failures_count: int
     error: str | None
     """The last error, or None for a record that has not run yet."""
     record: Record
+    at: dt.datetime | None = None
+    """When the record was parked."""
 
 
 def tables_sql(dialect: Literal["postgresql", "sqlite"]) -> str:
@@ -436,12 +515,15 @@ def _checked_seconds(name: str, duration: float | dt.timedelta, *, least: float)
     return seconds
 
 
-def _chosen(records: str | Iterable[str]) -> Sequence[str] | None:
-    if records == "failed":
-        return None
-    if isinstance(records, str):
-        raise ValueError(f"records must be 'failed' or a list of ids, such as [{records!r}]")  # noqa: TRY004 - a text can be right
-    ids = list(records)
-    if not all(isinstance(parked_id, str) for parked_id in ids):
-        raise TypeError("the list must have the ids of records, such as [parked.id for parked in inbox.parked()]")
-    return ids
+def _checked_rules(retry_delays_s: Sequence[float | dt.timedelta], max_deliveries: int | None) -> RetryRules:
+    if isinstance(retry_delays_s, str) or not hasattr(retry_delays_s, "__iter__"):
+        raise TypeError(f"retry_delays_s must be a list such as [1, 10, 60], not {retry_delays_s!r}")
+    delays_s = [_checked_seconds("retry_delays_s", delay, least=0) for delay in retry_delays_s]
+    if max_deliveries is not None and (type(max_deliveries) is not int or not 1 <= max_deliveries <= _OFFSET_MAX):
+        raise ValueError(f"max_deliveries must be a whole number from 1, not {max_deliveries!r}")
+    if max_deliveries is None and delays_s and delays_s[-1] < _ENDLESS_DELAY_S_MIN:
+        raise ValueError(
+            f"the last of retry_delays_s repeats without end, so it must be at least {_ENDLESS_DELAY_S_MIN} s. For one "
+            f"retry after each delay, add max_deliveries={len(delays_s) + 1}."
+        )
+    return RetryRules(delays_s, max_deliveries)

@@ -14,12 +14,13 @@ It works with SQLAlchemy and Django, on PostgreSQL and SQLite.
 from __future__ import annotations
 
 import contextlib
-import datetime as dt
+import datetime as dt  # noqa: TC003 - msgspec reads the annotations
 import functools
+import itertools
 import os
 import threading
 import time
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, Unpack
 
 from msgspec import Struct, json, structs
 
@@ -34,11 +35,12 @@ from kraft_log.core.databases.access import call_as_main, database_of, link_of, 
 from kraft_log.core.databases.database import Access, Joined, Link, in_thread
 from kraft_log.core.databases.dialects import check_dialect
 from kraft_log.core.databases.own_connection import OwnConnection, call_apart
+from kraft_log.core.databases.selection import check_limit, selection_of, summary_of, time_of
 from kraft_log.core.outbox.eager_jobs import eager_status
 from kraft_log.core.outbox.inspection import missing_names, unread_tables
 from kraft_log.core.outbox.relay import Relay
 from kraft_log.core.outbox.rows import NewRow, Schema, row_id_of
-from kraft_log.core.outbox.store import Failure, Fate, Found, Store
+from kraft_log.core.outbox.store import Fate, Found, Store
 from kraft_log.core.outbox.tables import TABLES
 from kraft_log.core.queues.handlers import enable_log
 from kraft_log.core.requests.session import CALLS
@@ -54,12 +56,15 @@ if TYPE_CHECKING:
     import sqlalchemy
 
     from kraft_log.core.queues.worker import Stop
+    from kraft_log.failed_work import FailureFilters, FailureSummary
 
 __all__ = ["FailedRow", "Outbox", "OutboxStatus", "WaitingRow", "add_tables", "tables_sql"]
 
 T = TypeVar("T")
 
 _POLL_S: Final = 0.02
+_FAILED: Final = ("refused", "in_doubt")
+_STATUSES: Final = {"all": _FAILED, "refused": ("refused",), "in_doubt": ("in_doubt",), "ids": _FAILED}
 _STATES: Final[dict[Fate, JobStatus]] = {
     "delayed": JobStatus("scheduled"),
     "waiting": JobStatus("waiting", 0, note="it waits for the outbox's relay"),
@@ -202,6 +207,14 @@ class Outbox:
             with contextlib.suppress(Exception):
                 await running
 
+    def drain(self) -> int:
+        """Write the rows that are due, and return their number. It raises the error of an outage. For tests."""
+        return self.relay(drain=True)
+
+    async def adrain(self) -> int:
+        """Do the same as `drain`."""
+        return await self.arelay(drain=True)
+
     def state(self, ref: str, *, tx: object = None) -> JobStatus:
         """Return the state of a job that was enqueued with `using(outbox=tx)`, as `Queue.state` does for other jobs.
 
@@ -267,35 +280,96 @@ class Outbox:
         """Do the same as `waiting_rows`."""
         return await self._await_store(tx, lambda store: _waiting_rows(store, limit))
 
-    def failed_rows(self, limit: int = 100) -> list[FailedRow]:
-        """Return the oldest rows that wait for `retry` or `drop`."""
+    def failed_rows(self, limit: int = 100, **filters: Unpack[FailureFilters]) -> list[FailedRow]:
+        """Return the oldest rows that wait for `retry` or `drop`, and match the filters."""
+        return self._listed("all", limit, **filters)
+
+    async def afailed_rows(self, limit: int = 100, **filters: Unpack[FailureFilters]) -> list[FailedRow]:
+        """Do the same as `failed_rows`."""
+        return await in_thread(self._database, lambda: self.failed_rows(limit, **filters))
+
+    def summary(self, **filters: Unpack[FailureFilters]) -> list[FailureSummary]:
+        """Count the failed rows that match the filters by their kind of failure, the largest first."""
+        return self._summary("all", **filters)
+
+    async def asummary(self, **filters: Unpack[FailureFilters]) -> list[FailureSummary]:
+        """Do the same as `summary`."""
+        return await in_thread(self._database, lambda: self.summary(**filters))
+
+    def retry(
+        self,
+        rows: Literal["all", "refused", "in_doubt"] | Iterable[str],
+        *,
+        dry_run: bool = False,
+        **filters: Unpack[FailureFilters],
+    ) -> int:
+        """Have the relay send failed rows again, and return their number. `rows` is a status, `"all"` or a list of ids.
+
+        A row that is `in_doubt` may then be in its topic twice. With `dry_run`, the rows are only counted.
+        """
+        ids = list(self._statuses("retry", rows, **filters))
+        return len(ids) if dry_run else self._store.retry(ids)
+
+    async def aretry(
+        self,
+        rows: Literal["all", "refused", "in_doubt"] | Iterable[str],
+        *,
+        dry_run: bool = False,
+        **filters: Unpack[FailureFilters],
+    ) -> int:
+        """Do the same as `retry`."""
+        return await in_thread(self._database, lambda: self.retry(rows, dry_run=dry_run, **filters))
+
+    def drop(
+        self,
+        rows: Literal["all", "refused", "in_doubt"] | Iterable[str],
+        *,
+        dry_run: bool = False,
+        **filters: Unpack[FailureFilters],
+    ) -> int:
+        """Delete failed rows for good, and return their number. The arguments are those of `retry`."""
+        ids = list(self._statuses("drop", rows, **filters))
+        return len(ids) if dry_run else self._store.drop(ids)
+
+    async def adrop(
+        self,
+        rows: Literal["all", "refused", "in_doubt"] | Iterable[str],
+        *,
+        dry_run: bool = False,
+        **filters: Unpack[FailureFilters],
+    ) -> int:
+        """Do the same as `drop`."""
+        return await in_thread(self._database, lambda: self.drop(rows, dry_run=dry_run, **filters))
+
+    def _statuses(self, _verb: str, rows: str | Iterable[str], /, **filters: Unpack[FailureFilters]) -> dict[str, str]:
+        """Return the status of each row that `retry` or `drop` would change, by its id."""
+        return {item.id: item.status for item in self._store.select(selection_of(rows, _STATUSES, filters))}
+
+    def _summary(self, rows: str | Iterable[str], /, **filters: Unpack[FailureFilters]) -> list[FailureSummary]:
+        return summary_of(self._store.select(selection_of(rows, _STATUSES, filters)))
+
+    def _listed(self, rows: str, limit: int, /, **filters: Unpack[FailureFilters]) -> list[FailedRow]:
+        check_limit(limit)
+        items = self._store.select(selection_of(rows, _STATUSES, filters))
+        return self._load([item.id for item in itertools.islice(items, limit)])
+
+    def _load(self, ids: Sequence[str]) -> list[FailedRow]:
         return [
-            FailedRow(row_id, status, topic, to_bytes(key), error)
-            for row_id, status, topic, key, error in self._store.failed_rows(limit)
+            FailedRow(row_id, status, topic, to_bytes(key), error, time_of(due_ms))
+            for row_id, status, topic, key, error, due_ms in self._store.failed_rows(ids)
         ]
 
-    async def afailed_rows(self, limit: int = 100) -> list[FailedRow]:
-        """Do the same as `failed_rows`."""
-        return await in_thread(self._database, lambda: self.failed_rows(limit))
+    def _preview(
+        self, verb: str, rows: str | Iterable[str], limit: int, /, **filters: Unpack[FailureFilters]
+    ) -> tuple[int, list[FailedRow]]:
+        """Return the number of the rows that `retry` or `drop` would change, and the first of them."""
+        ids = list(self._statuses(verb, rows, **filters))
+        return len(ids), self._load(ids[:limit])
 
-    def retry(self, rows: Literal["refused", "in_doubt"] | Iterable[str]) -> int:
-        """Have the relay send failed rows again, and return their number. `rows` is a status, or a list of ids.
-
-        A row that is `in_doubt` may then be in its topic twice.
-        """
-        return self._store.retry(_chosen(rows))
-
-    async def aretry(self, rows: Literal["refused", "in_doubt"] | Iterable[str]) -> int:
-        """Do the same as `retry`."""
-        return await in_thread(self._database, lambda: self.retry(rows))
-
-    def drop(self, rows: Literal["refused", "in_doubt"] | Iterable[str]) -> int:
-        """Delete failed rows for good, and return their number. `rows` is a status, or a list of ids."""
-        return self._store.drop(_chosen(rows))
-
-    async def adrop(self, rows: Literal["refused", "in_doubt"] | Iterable[str]) -> int:
-        """Do the same as `drop`."""
-        return await in_thread(self._database, lambda: self.drop(rows))
+    def _call_as_main(self, function: Callable[[], T]) -> T:
+        """Call a function that uses this outbox's blocking methods, in the process of `kraft outbox`."""
+        self._database.prepare_loop()
+        return call_as_main(self._database, function)
 
     def _joined(self, link: Link) -> Store:
         self._store.place.prefix_for(link)  # it refuses another database
@@ -420,6 +494,8 @@ class FailedRow(Struct, frozen=True):
     topic: str
     key: bytes | None
     error: str
+    at: dt.datetime | None = None
+    """When the row was inserted, or the end of its delay."""
 
 
 def tables_sql(dialect: Literal["postgresql", "sqlite"]) -> str:
@@ -475,7 +551,7 @@ def _waiting_rows(store: Store, limit: int) -> list[WaitingRow]:
 
 
 def _time_of(time_ms: int | None) -> dt.datetime | None:
-    return None if time_ms is None else dt.datetime.fromtimestamp(0, dt.UTC) + dt.timedelta(milliseconds=time_ms)
+    return None if time_ms is None else time_of(time_ms)
 
 
 def _new_row(  # noqa: PLR0917 - the arguments of `send`, in their order
@@ -503,14 +579,3 @@ def _queue_of(found: Found) -> str:
     if not found.queue:
         raise ValueError('the queue of this job is unknown, because its Django backend had no option "group"')
     return found.queue
-
-
-def _chosen(rows: str | Iterable[str]) -> Failure | Sequence[str]:
-    if not isinstance(rows, str):
-        ids = list(rows)
-        if not all(isinstance(row_id, str) for row_id in ids):
-            raise TypeError("the list must have the ids of rows, such as [row.id for row in outbox.failed_rows()]")
-        return ids
-    if rows not in ("refused", "in_doubt"):
-        raise ValueError(f"rows must be 'refused', 'in_doubt' or a list of ids, such as [{rows!r}]")
-    return rows

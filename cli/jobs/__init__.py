@@ -1,1 +1,1 @@
-"""`kraft work`, which runs jobs in other processes, and `kraft group retry`. The worker is `kraft_log`'s."""
+"""The commands for jobs and failed work: `kraft work`, `kraft outbox`, `kraft inbox`, and those of queues' jobs."""

@@ -5,7 +5,8 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from cli.terminal.invocation import Invocation
-from kraft_log.core.access.addresses import Address, exact_address_text
+from kraft_log.core.access.addresses import exact_address_text
+from kraft_log.core.runtimes.runtime import Address
 
 
 def function_environment(invocation: Invocation, find_servers: Callable[[], Iterable[Address]]) -> dict[bytes, bytes]:

@@ -1,7 +1,7 @@
 """The program that imports the function of `kraft work --call` or the queue of `--tasks`, and runs the jobs.
 
 For `--outbox` and `--inbox`, a further process of this program gets no jobs, and only runs that service. For
-`kraft inbox`, it calls one method of the inbox.
+`kraft outbox` and `kraft inbox`, it calls one method of that object.
 
 The command runs this file as a script in a new interpreter, because the application may have packages with the same
 names as Kraft's. So the file imports only `kraft_log` and msgspec. The command imports the messages from here.
@@ -19,6 +19,7 @@ import asyncio
 import contextlib
 import importlib
 import inspect
+import itertools
 import logging
 import os
 import signal
@@ -70,11 +71,6 @@ LEFTOVERS_S: Final = 0.05
 Service = Literal["outbox", "inbox"]
 
 
-class InboxCall(Struct, frozen=True):
-    method: str
-    keywords: dict[str, object]
-
-
 class HostOptions(Struct, frozen=True, kw_only=True):
     """The options of the command that this process needs. It gets them as JSON in its last argument."""
 
@@ -92,7 +88,8 @@ class HostOptions(Struct, frozen=True, kw_only=True):
     runs_inbox: bool = False
     drains_service: bool = msgspec.field(default=False, name="drains_relay")
     """Whether the process does the service's work before it reports that it is ready, and none afterwards."""
-    inbox_call: InboxCall | None = None
+    takes_call: bool = False
+    """Whether the process gets a `ServiceCall` instead of running the service."""
     reports_vitals: bool = False
 
     @property
@@ -169,9 +166,15 @@ class Pulse(Message):
     time_limit_s: float
 
 
-class InboxResult(Message):
+class ServiceCall(Message):
+    method: str
+    arguments: tuple[object, ...]
+    keywords: dict[str, object]
+
+
+class ServiceResult(Message):
     content: bytes
-    """What the method of the `InboxCall` has returned, as MessagePack."""
+    """What the method of the `ServiceCall` has returned, as MessagePack."""
 
 
 class Signalled(Message):
@@ -179,7 +182,7 @@ class Signalled(Message):
 
 
 _AnyMessage = StartJob | InterruptJob | ReportFailure | Stopping | Ready | Unusable | JobEnded | Vitals | Signalled
-_decode: Final = msgspec.msgpack.Decoder(_AnyMessage | Pulse | InboxResult).decode
+_decode: Final = msgspec.msgpack.Decoder(_AnyMessage | Pulse | ServiceCall | ServiceResult).decode
 
 
 def host_command(name: str, descriptor: int, options: HostOptions) -> list[str]:
@@ -562,8 +565,9 @@ def _run_service(found: Any, link: socket.socket, options: HostOptions) -> None:
     if not issubclass(type(found), wanted_class):
         link.sendall(frame_of(Unusable(f"it must be a kraft_log.{options.service}.{class_name}")))
         return
-    if options.inbox_call is not None:
-        link.sendall(frame_of(_call_inbox(found, options.inbox_call)))
+    if options.takes_call:
+        for call in itertools.islice(itertools.chain.from_iterable(read_messages(link)), 1):
+            link.sendall(frame_of(_call_service(found, call)))
         return
     stop = threading.Event()
 
@@ -598,12 +602,14 @@ def _run_service(found: Any, link: socket.socket, options: HostOptions) -> None:
         run(drain=False)
 
 
-def _call_inbox(inbox: Any, call: InboxCall) -> Message:
+def _call_service(service: Any, call: Message) -> Message:
+    assert isinstance(call, ServiceCall)
     try:
-        result = inbox._call_as_main(lambda: getattr(inbox, call.method)(**call.keywords))  # noqa: SLF001 - it exists for this program
+        method = getattr(service, call.method)
+        result = service._call_as_main(lambda: method(*call.arguments, **call.keywords))  # noqa: SLF001 - it exists for this program
     except Exception as error:  # noqa: BLE001 - shown to the user
         return _failure_of(error)
-    return InboxResult(msgspec.msgpack.encode(result))
+    return ServiceResult(msgspec.msgpack.encode(result))
 
 
 def _failure_of(error: Exception) -> Unusable:

@@ -14,23 +14,23 @@ from types import ModuleType
 from typing import Any, Final, TypeAlias
 
 import kraft_log
-from kraft_log import inbox, outbox, tasks, testing
+from kraft_log import failed_work, inbox, outbox, tasks, testing
 from kraft_log.core.protocol.calls import CommonOptions, GivenOptions
 from scripts.manual.markup import fenced, page, prose, table
 
 Function: TypeAlias = ast.FunctionDef | ast.AsyncFunctionDef
 WIDTH: Final = 88
-MODULES: Final = ("client", "async_client", "records", "errors", "tasks", "outbox", "inbox", "testing")
+MODULES: Final = ("client", "async_client", "records", "errors", "tasks", "outbox", "inbox", "failed_work", "testing")
 """The modules that define the public names, in the order of the page."""
-ABOUT_CLASSES: Final = """These are the public names of `kraft_log` and its modules `tasks`, `outbox`, `inbox` and
-`testing`. [The Python client](python-client.md) explains how they behave when something fails.
+ABOUT_CLASSES: Final = """These are the public names of `kraft_log` and its modules `tasks`, `outbox`, `inbox`,
+`failed_work` and `testing`. [The Python client](python-client.md) explains how they behave when something fails.
 In the async classes, `(...)` stands for the same arguments as in the blocking class."""
 ABOUT_OPTIONS: Final = """`kraft.api` has a method for each [route](routes.md).
 `kraft.api.using(...)` returns the same methods with other options:"""
 
 
 def classes() -> str:
-    modules = (kraft_log, tasks, outbox, inbox, testing)
+    modules = (kraft_log, tasks, outbox, inbox, failed_work, testing)
     exported = [getattr(module, name) for module in modules for name in module.__all__]
     public: list[Any] = sorted(
         filter(callable, exported),

@@ -1,41 +1,24 @@
 """Selects dead letters by their failure, task, key and time, and counts them by kind of failure and task. Pure."""
 
 import hashlib
-import re
 from typing import Final, NamedTuple
 
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import bad_request
 from broker.shares.calls import LetterContent
 from broker.shares.dead_letters import CANCELLED, CANCELLED_BY, REASON_LENGTH_MAX, SHOWN_BYTES_MAX
+from kraft_log.core.queues.failure_kinds import kind_of_error
 from kraft_log.core.tasks.task_names import task_name_of
 
-KIND_LENGTH_MAX: Final = 100
 NO_TASK: Final = "-"
 """The task of a letter that names none. It lets a client select such letters without the others of their kind."""
-_VARYING_WORD: Final = re.compile(r"(?<![\w./@%+-])(?=[\w.%+-]*[\d/@])[\w./@%+-]+")
-_CODE: Final = re.compile(r"\d{1,3}\.?")
-_BEFORE_CODE: Final = re.compile(r"(?:http|httperror|status|code|errno|\berror|signal)\W{1,3}$", re.IGNORECASE)
-_BEFORE_CODE_LENGTH_MAX: Final = 12
 
 
 def kind_of(reason: str) -> str:
-    """Return the reason's first line, with `#` for each word that has a digit, `/` or `@`. It is never empty.
-
-    A status code stays, because HTTP 503 and HTTP 400 need different remedies. So does a name such as `S3Error`.
-    """
+    """Return the kind of a dead letter's failure. It is never empty."""
     if reason.startswith(CANCELLED_BY):  # one kind, so that a cancelled key comes back whole, and so in order
         return CANCELLED
-    line = reason.strip().partition("\n")[0]
-
-    def masked(word: re.Match[str]) -> str:
-        text = word[0]
-        start = word.start()
-        if _CODE.fullmatch(text) and _BEFORE_CODE.search(line, max(0, start - _BEFORE_CODE_LENGTH_MAX), start):
-            return text
-        return text if not start and text.endswith(("Error", "Exception")) else "#"
-
-    return _VARYING_WORD.sub(masked, line)[:KIND_LENGTH_MAX].rstrip() or "#"
+    return kind_of_error(reason)
 
 
 def _task_of(content: LetterContent) -> str:

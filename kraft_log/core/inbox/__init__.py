@@ -5,8 +5,8 @@ gives each to a `Partition` of `partition.py`, which plans the transactions. `at
 (`series.py`), which calls the handler of `handlers.py`, and `verdicts.py` says what becomes of a record that fails.
 `store.py` has the SQL for the tables of `tables.py`.
 
-`beginnings.py` gives a topic its first positions, and `moves.py` resumes and resets them. `facts.py` compares a position
-with its group's commit, and `stops.py` words the reasons for which a partition stops.
+`beginnings.py` gives a topic its first positions, and `moves.py` resumes and resets them. `facts.py` compares a
+position with its group's commit, and `stops.py` words the reasons for which a partition stops.
 
 Django and SQLAlchemy each have their `Transactions` of `transactions.py`, and their rules for routing. Both use the
 `guards.py` of the databases.

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from kraft_log.core.databases.database import Execute
-    from kraft_log.core.inbox.facts import Commit, Mark
+    from kraft_log.core.inbox.facts import Commit
+    from kraft_log.core.inbox.marks import Mark
     from kraft_log.core.inbox.pages import Bounds
     from kraft_log.core.inbox.store import PositionRow, Store
 

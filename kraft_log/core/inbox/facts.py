@@ -8,32 +8,14 @@ Invariant (P11): a record that is applied again adds no outbox row that leaves u
 
 from __future__ import annotations
 
-import contextlib
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-import msgspec
-from msgspec import Struct
+from kraft_log.core.inbox.marks import Mark, Trouble, mark_in, metadata_of
 
 if TYPE_CHECKING:
     from kraft_log.core.inbox.pages import Position
 
 RepeatKind = Literal["reset", "restore"]
-
-
-class Mark(Struct, frozen=True, omit_defaults=True):
-    """What an inbox's commit says beside its offset."""
-
-    database_id: str
-    topic_id: str | None
-    chosen_ms: int
-    first_offset: int
-    """This and `chosen_ms` are those of the partition's `Facts`."""
-    reached: int
-    """The offset below which the records may have been applied. It stays ahead while they are applied again."""
-
-
-class _Metadata(Struct):
-    kraft_inbox: Mark
 
 
 class Commit(NamedTuple):
@@ -42,13 +24,11 @@ class Commit(NamedTuple):
 
     @classmethod
     def of(cls, offset: int, metadata: str) -> Commit:
-        with contextlib.suppress(msgspec.DecodeError):
-            return cls(offset, msgspec.json.decode(metadata, type=_Metadata).kraft_inbox)
-        return cls(offset, None)
+        return cls(offset, mark_in(metadata))
 
     @property
     def metadata(self) -> str:
-        return "" if self.mark is None else msgspec.json.encode(_Metadata(self.mark)).decode()
+        return "" if self.mark is None else metadata_of(self.mark)
 
 
 class Facts(NamedTuple):
@@ -98,10 +78,10 @@ class Facts(NamedTuple):
             return self
         return self._replace(reset_end=offset, restored_end=self.repeat_end)
 
-    def commit_at(self, position: Position, database_id: str) -> Commit:
+    def commit_at(self, position: Position, database_id: str, trouble: Trouble) -> Commit:
         offset = position.offset or 0
         reached = max(offset, self.in_log(position.topic_id).repeat_end)
-        return Commit(offset, Mark(database_id, position.topic_id, self.chosen_ms, self.first_offset, reached))
+        return Commit(offset, Mark(database_id, position.topic_id, self.chosen_ms, self.first_offset, reached, trouble))
 
     def after_seeing(self, commit: Commit, position: Position) -> Facts:
         """Return the facts with what one of the inbox's own commits shows. It must be older than the position."""

@@ -11,6 +11,7 @@ Invariant (P9): a record runs only if no earlier record of its key is parked.
 
 from __future__ import annotations
 
+import functools
 import itertools
 import math
 from bisect import bisect_left
@@ -25,7 +26,14 @@ from kraft_log.core.inbox.pages import Cursor, Page
 from kraft_log.core.inbox.problems import first_line
 from kraft_log.core.inbox.series import Failure, Work
 from kraft_log.core.inbox.store import Change, MovedError, Trial, Verdict, hash_of
-from kraft_log.core.inbox.verdicts import DOUBTFUL_FAILURES_MAX, report, report_after_commit, verdict_of
+from kraft_log.core.inbox.verdicts import (
+    DOUBTFUL_FAILURES_MAX,
+    History,
+    RetryRules,
+    report,
+    report_after_commit,
+    verdict_of,
+)
 from kraft_log.core.outbox.repeats import present_repeat
 from kraft_log.core.queues.handlers import log
 from kraft_log.errors import KraftError
@@ -56,7 +64,7 @@ class Surroundings(NamedTuple):
     instance: int
     store: Store
     attempts: Attempts
-    retry_delays_s: Sequence[float]
+    rules: RetryRules
     parked_max: int
     secrets: Callable[[], Sequence[str]]
     held_rows: HeldRows
@@ -74,7 +82,7 @@ class _Batch(NamedTuple):
     """Returns the change for a transaction with these of the records."""
     after_failure: Callable[[Verdict], Change]
     """Returns the change after a failure of the first record."""
-    failures_count: int = 0
+    history: History = History()
     is_retry: bool = False
 
 
@@ -103,6 +111,7 @@ class Partition:
         """Where the next page begins."""
         self.has_read = False
         self.applied_count = 0
+        self.failures_count = 0
         self.paused_until_s = -math.inf
         self._shared = shared
         self._handler = handler
@@ -122,8 +131,6 @@ class Partition:
         """The failures that are still to be stored, by their record's offset."""
         self._doubtful_counts: dict[int, int] = {}
         """How often in a row each record has failed in a way that may be the database's fault, by its offset."""
-        self._has_failed_again = False
-        """Whether the last commit was for a retry that has failed."""
         if (trial := row.trial) is not None and trial.instance != shared.instance:
             if trial.records_count == 1:
                 self._failures[trial.offset] = Failure(ChildProcessError("its process has ended while it ran"))
@@ -133,12 +140,6 @@ class Partition:
     @property
     def is_full(self) -> bool:
         return self.row.parked_count >= self._shared.parked_max
-
-    @property
-    def wants_retry(self) -> bool:
-        """Whether parked records run next. They go first, or a busy key would park records faster than they leave."""
-        has_had_turn = self._has_failed_again and self.has_page and not self.is_full
-        return self.row.has_due_records and not has_had_turn
 
     @property
     def has_page(self) -> bool:
@@ -243,7 +244,7 @@ class Partition:
                 records,
                 lambda indexes: unchanged._replace(applied=rows[indexes.start : indexes.stop]),
                 lambda verdict: unchanged._replace(failed_again=(rows[0], verdict)),
-                rows[0].failures_count,
+                History(rows[0].failures_count, rows[0].error),
                 is_retry=True,
             )
         )
@@ -282,7 +283,8 @@ class Partition:
 
         former_count = self.applied_count
         try:
-            work = Work(self._handler, records, store, commits.append, batch.failures_count + 1)
+            is_known = functools.partial(batch.history.has_had, secrets=self._shared.secrets())
+            work = Work(self._handler, records, store, commits.append, batch.history.failures_count + 1, is_known)
             failure = self._shared.attempts.run(work)
         finally:
             for repeat in repeats:
@@ -328,7 +330,6 @@ class Partition:
         self.applied_count += commit.records_count
         if commit.repeat is not None:
             self._shared.held_rows.count(commit.repeat)
-        self._has_failed_again = change.failed_again is not None
         for record, verdict in change.parks:
             if verdict is not None and (key_hash := hash_of(record.key)) is not None:
                 self._blocked_keys.add(key_hash)
@@ -389,6 +390,7 @@ class Partition:
     # ---- failures
 
     def _on_failure(self, batch: _Batch, run_count: int, failure: Failure) -> None:
+        self.failures_count += 1
         suspects = failure.suspects
         offset = batch.records[suspects.start].offset
         if run_count < len(batch.records):  # these records may have made the next one fail
@@ -434,18 +436,20 @@ class Partition:
     def _park_first(self, batch: _Batch, failure: Failure) -> None:
         shared = self._shared
         record = batch.records[0]
-        doubtful_count = self._doubtful_counts.get(record.offset, 0)
-        verdict = verdict_of(failure, batch.failures_count, doubtful_count, shared.retry_delays_s, shared.secrets())
+        history = batch.history._replace(doubtful_count=self._doubtful_counts.get(record.offset, 0))
+        verdict = verdict_of(failure, history, shared.rules, shared.secrets())
+        is_repeat = history.has_had(failure.error, shared.secrets())
+        report_with = functools.partial(report, shared.name, record, failure, history.failures_count + 1)
         if failure.cause != "record":  # if it can't be parked either, the database is at fault
             del self._failures[record.offset]
         try:
             self._store_verdict(batch, verdict)
         except MovedError:
-            report(shared.name, record, failure, batch.failures_count + 1, None)
+            report_with(None, is_repeat=is_repeat)
             raise
         self._failures.pop(record.offset, None)
         self._on_passed([record], is_applied=False)
-        report(shared.name, record, failure, batch.failures_count + 1, verdict)
+        report_with(verdict, is_repeat=is_repeat)
 
     def _store_verdict(self, batch: _Batch, verdict: Verdict) -> None:
         try:

@@ -21,19 +21,21 @@ from kraft_log.core.inbox.pages import Cursor, LostPosition, Page, Result, next_
 from kraft_log.core.inbox.partition import HeldUpError, Partition, Surroundings
 from kraft_log.core.inbox.problems import Problems
 from kraft_log.core.inbox.series import cause_of
-from kraft_log.core.inbox.store import MovedError, PositionRow, Store, new_stamp
+from kraft_log.core.inbox.store import Drain, MovedError, PositionRow, Store, new_stamp
 from kraft_log.core.inbox.tombstones import TombstoneCheck
+from kraft_log.core.inbox.troubles import Troubles
 from kraft_log.core.queues.handlers import log
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.errors import KraftError, Refused
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Mapping
 
     from kraft_log.core.databases.places import Place
     from kraft_log.core.inbox.facts import Commit, Facts
     from kraft_log.core.inbox.handlers import Handler
     from kraft_log.core.inbox.pages import Bounds
+    from kraft_log.core.inbox.verdicts import RetryRules
     from kraft_log.core.queues.worker import Stop
     from kraft_log.core.requests.session import Session
 
@@ -54,7 +56,7 @@ class Plan(NamedTuple):
     name: str
     handlers: Mapping[str, Handler]
     sessionmaker: Any
-    retry_delays_s: Sequence[float]
+    rules: RetryRules
     time_limit_s: float
     parked_max: int
 
@@ -121,6 +123,10 @@ class Runner:
         """The last state of each partition in this instance, which may not have reached the group."""
         self._held_rows = HeldRows(plan.name)
         self._tombstones = TombstoneCheck(session, plan.name)
+        self._troubles = Troubles(plan.parked_max)
+        self._drain: Drain | None = None
+        self._next_retry_s = -math.inf
+        """After a retry that has failed, all retries pause for as long as it took."""
         self._has_checked_database = False
         self._stuck_since_s = math.inf
 
@@ -137,6 +143,8 @@ class Runner:
         for bounds in (ends or {}).values():
             bounds.check()
         try:
+            if drain:
+                self._drain = Drain(self._attempts.read("SELECT {now}")[0][0], self._plan.rules.prompt_failures_max)
             self._loop(ends, ends_if_stuck=ends_if_stuck)
         finally:
             self._membership.leave()
@@ -167,7 +175,16 @@ class Runner:
             self._problems.end("database", "it has reached its database again")
             pause_s = FIRST_PAUSE_S
             if not is_busy:
-                self._news.wait(FIRST_PAUSE_S if self._pauses_s else STOP_POLL_S)
+                self._news.wait(self._idle_s())
+
+    def _idle_s(self) -> float:
+        idle_s = FIRST_PAUSE_S if self._pauses_s else STOP_POLL_S
+        if any(
+            partition.row.has_due_records and partition.paused_until_s < monotonic()
+            for partition in self._partitions.values()
+        ):
+            return min(idle_s, max(0, self._next_retry_s - monotonic()))
+        return idle_s
 
     def _needs_new_process(self) -> bool:
         if not self.has_stuck_handler:
@@ -196,14 +213,23 @@ class Runner:
                 is_busy = True
         return is_busy
 
-    @staticmethod
-    def _work_of(partition: Partition) -> Callable[[], None] | None:
+    def _work_of(self, partition: Partition) -> Callable[[], None] | None:
         if partition.unseen_commits:
             return partition.see_commits
-        if partition.wants_retry:
-            return partition.retry_next
+        # Retries go first, or a busy key would park records faster than they leave.
+        if partition.row.has_due_records and monotonic() >= self._next_retry_s:
+            return lambda: self._retry(partition)
         may_apply = partition.has_page and not partition.is_full and partition.row.stop_reason is None
         return partition.apply_page if may_apply else None
+
+    def _retry(self, partition: Partition) -> None:
+        began_s = monotonic()
+        former_count = partition.failures_count
+        try:
+            partition.retry_next()
+        finally:
+            if partition.failures_count > former_count:
+                self._next_retry_s = monotonic() + (monotonic() - began_s)
 
     def _do(self, partition: Partition, work: Callable[[], None]) -> None:
         former_count = partition.applied_count
@@ -252,10 +278,15 @@ class Runner:
         else:
             self._problems.note(partition.name, f"{partition.name} has stopped, because {reason}")
         key = row.topic, row.partition
-        if partition.unseen_commits or row.stop_reason is not None:
+        trouble = self._troubles.of(row, self._own_commits.get(key) or self._membership.commits.get(key))
+        is_known = (partition.has_read or reason is not None) and None not in (
+            row.position.topic_id,
+            row.position.offset,
+        )
+        if trouble is None or partition.unseen_commits:
             self._membership.due_commits.pop(key, None)
-        elif partition.has_read and row.position.topic_id is not None and row.position.offset is not None:
-            self._own_commits[key] = partition.facts.commit_at(row.position, self._membership.database_id)
+        elif is_known:
+            self._own_commits[key] = partition.facts.commit_at(row.position, self._membership.database_id, trouble)
             self._membership.due_commits[key] = self._own_commits[key]
 
     # ---- the database's rows
@@ -265,13 +296,14 @@ class Runner:
         attempts = self._attempts
         assignment = self._membership.assignment
         commits = self._membership.commits  # before the rows, so that no commit is ahead of a position that it is for
-        store = Store(self._plan.name, self._place.database.dialect, self._place.prefix(attempts.read))
+        store = Store(self._plan.name, self._place.database.dialect, self._place.prefix(attempts.read), self._drain)
         self._join(store)
         self._rows = store.rows(attempts.read)
         self._begin_topics(store, assignment, commits)
         rows = {(row.topic, row.partition): row for row in self._rows if self._is_own(row, assignment)}
         for key in self._partitions.keys() - rows.keys():
             self._forget(key)
+        self._troubles.count(store, attempts.read, rows.values(), at_once=self._drain is not None)
         stamps = {key: partition.row.stamp for key, partition in self._partitions.items()}
         changed = [row for key, row in rows.items() if stamps.get(key) != row.stamp]
         all_facts = store.facts_of(attempts.read, changed) if changed else {}
@@ -341,7 +373,7 @@ class Runner:
             instance=self._instance,
             store=store,
             attempts=self._attempts,
-            retry_delays_s=plan.retry_delays_s,
+            rules=plan.rules,
             parked_max=plan.parked_max,
             secrets=self._session.secrets,
             held_rows=self._held_rows,
@@ -364,7 +396,7 @@ class Runner:
         self._problems.raise_lasting(min(self._session.timeout_s, DRAIN_PATIENCE_S_MAX))
         if self._membership.obstacle is not None:
             raise RuntimeError(f"inbox {self._plan.name}: {self._membership.obstacle}")
-        if is_busy and monotonic() < self._look_due_s:
+        if (is_busy or monotonic() < self._next_retry_s) and monotonic() < self._look_due_s:
             return False
         self._look()
         rows = {(row.topic, row.partition): row for row in self._rows}

@@ -56,6 +56,8 @@ class Work(NamedTuple, Generic[T]):
     """It gets the result of `store`, in the handlers' thread."""
     first_run: int = 1
     """How often the first record has run, including this time."""
+    is_known_error: Callable[[BaseException], bool] = lambda _: False
+    """Whether the first record has failed in this way before, which is no new error event."""
 
 
 class Failure(NamedTuple):
@@ -210,6 +212,7 @@ class Series(Generic[T]):
             failure = Failure(error, self.suspects, "database" if self.has_lost_connection else cause_of(error))
             is_planned = isinstance(deciding_error(error), Reject | Retry)
             is_reportable = failure.cause == "record" and self.suspects == self._indexes[:1] and not is_planned
+            is_reportable &= bool(self._indexes.start) or not self._work.is_known_error(error)
         if scope is None or not is_reportable:
             return failure
         scope.report(error)

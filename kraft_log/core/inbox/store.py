@@ -1,4 +1,4 @@
-"""The statements for one inbox's tables.
+"""The statements for one inbox's positions and parked records. `parked_store.py` adds those of an operator.
 
 Invariant (P9): a transaction changes a partition's position or parked records only while it has locked the position's
 row, and it gives that row a new stamp. So an instance that finds the stamp that it knows also knows the whole state.
@@ -36,7 +36,7 @@ _POSITION_COLUMNS: Final = ("topic_id", "next_offset", "leader_epoch", "last_off
 _TRIAL_COLUMNS: Final = ("trial_instance", "trial_offset", "trial_count")
 _CHANGING_COLUMNS: Final = (*_POSITION_COLUMNS, *_TRIAL_COLUMNS, "parked_count", "stop_reason")
 _DUE_MS: Final = "{now} + CAST(:delay_ms AS BIGINT)"
-_decode_record: Final = msgspec.msgpack.Decoder(Record).decode
+decode_record: Final = msgspec.msgpack.Decoder(Record).decode
 
 
 class MovedError(Exception):
@@ -84,6 +84,15 @@ class ParkedRow(NamedTuple):
     number: int
     failures_count: int
     record: Record
+    error: str | None
+
+
+class Drain(NamedTuple):
+    """Which retries a drain runs. It leaves out those that keep failing, because it would never end."""
+
+    began_ms: int
+    failures_max: int
+    """A record that was not due at `began_ms` runs only while it has not failed more often."""
 
 
 class Change(NamedTuple):
@@ -115,7 +124,7 @@ def new_stamp() -> int:
 class Store:
     """Each method that changes rows needs the `Execute` of a transaction."""
 
-    def __init__(self, name: str, dialect: Dialect, prefix: str) -> None:
+    def __init__(self, name: str, dialect: Dialect, prefix: str, drain: Drain | None = None) -> None:
         self.facts = FactStore(name, prefix)
         self._name = name
         self._dialect: Dialect = dialect
@@ -123,14 +132,17 @@ class Store:
         self._positions = prefix + POSITIONS.name
         self._parked = prefix + PARKED.name
         self._no_wait = " FOR UPDATE NOWAIT" if dialect == "postgresql" else ""
-        self._own_rows = f"SELECT id FROM {self._positions} WHERE inbox = :inbox"
+        self._is_due = "due_ms <= {now}"
+        if drain is not None:
+            awaited = f"error IS NULL OR failures_count BETWEEN 1 AND {drain.failures_max:d}"
+            self._is_due += f" AND (due_ms <= {drain.began_ms:d} OR {awaited})"
 
     # ---- for an instance
 
     def rows(self, execute: Execute) -> list[PositionRow]:
         found = execute(
             f"""SELECT id, topic, partition_id, stamp, parked_count, stop_reason,
-                EXISTS (SELECT 1 FROM {self._parked} WHERE position_id = own.id AND due_ms <= {{now}}),
+                EXISTS (SELECT 1 FROM {self._parked} WHERE position_id = own.id AND {self._is_due}),
                 {", ".join(_POSITION_COLUMNS)}, {", ".join(_TRIAL_COLUMNS)}
             FROM {self._positions} AS own WHERE inbox = :inbox ORDER BY topic, partition_id""",
             {"inbox": self._name},
@@ -185,18 +197,25 @@ class Store:
         statement = f"SELECT DISTINCT key_hash FROM {self._parked} WHERE position_id = :id AND key_hash IS NOT NULL"
         return {key_hash for (key_hash,) in execute(statement, {"id": row_id})}
 
+    def parked_counts(self, execute: Execute, row_ids: Iterable[int]) -> Sequence[tuple[int, int, int, int]]:
+        """Return each position's id, its numbers of parked and of failed records, and when the oldest was parked."""
+        return execute(
+            f"""SELECT position_id, count(*), count(*) FILTER (WHERE status = 'failed'), min(parked_ms)
+            FROM {self._parked} WHERE position_id IN ({", ".join(f"{row_id:d}" for row_id in row_ids)}) GROUP BY 1"""
+        )
+
     def next_due(self, execute: Execute, row_id: int, count: int) -> list[ParkedRow]:
         """Return the record that has been due for the longest. Unless it has failed, its key's next ones follow."""
         heads = execute(
-            f"""SELECT number, failures_count, record, key_hash FROM {self._parked}
-            WHERE position_id = :id AND due_ms <= {{now}} ORDER BY due_ms, number LIMIT 1""",
+            f"""SELECT number, failures_count, record, error, key_hash FROM {self._parked}
+            WHERE position_id = :id AND {self._is_due} ORDER BY due_ms, number LIMIT 1""",
             {"id": row_id},
         )
         rows = heads
-        if heads and not heads[0][1] and (key_hash := heads[0][3]) is not None:
+        if heads and not heads[0][1] and (key_hash := heads[0][4]) is not None:
             of_key = f"FROM {self._parked} WHERE position_id = :id AND key_hash = :key_hash"
             rows = execute(
-                f"""SELECT number, failures_count, record {of_key} AND number <= (
+                f"""SELECT number, failures_count, record, error {of_key} AND number <= (
                     SELECT max(number) FROM (
                         SELECT number, sum(size) OVER (ORDER BY number) - size AS earlier_bytes FROM (
                             SELECT number, length(record) AS size {of_key} ORDER BY number LIMIT :count) AS sizes
@@ -204,7 +223,7 @@ class Store:
                 ORDER BY number""",
                 {"id": row_id, "key_hash": key_hash, "count": count, "bytes_max": RETRY_BYTES_MAX},
             )
-        return [ParkedRow(row[0], row[1], _decode_record(row[2])) for row in rows]
+        return [ParkedRow(row[0], row[1], decode_record(row[2]), row[3]) for row in rows]
 
     def parked_records(self, execute: Execute, row_id: int, *, only_first: bool) -> Iterator[Record]:
         """Yield a position's parked records, or `only_first` of each key. Only a few are in memory at a time."""
@@ -218,7 +237,7 @@ class Store:
             numbers_bytes += size
             if numbers_bytes >= RETRY_BYTES_MAX or count == len(sizes):
                 rows = execute(f"SELECT record FROM {self._parked} WHERE number IN ({', '.join(map(str, numbers))})")
-                yield from (_decode_record(record) for (record,) in rows)
+                yield from (decode_record(record) for (record,) in rows)
                 numbers.clear()
                 numbers_bytes = 0
 
@@ -269,7 +288,7 @@ class Store:
             f"SELECT number FROM {self._parked} WHERE {of_key}", {"id": row_id, "key_hash": key_hash}
         ):
             [(stored,)] = execute(f"SELECT record FROM {self._parked} WHERE number = :number", {"number": number})
-            record = msgspec.structs.replace(_decode_record(stored), key=key)
+            record = msgspec.structs.replace(decode_record(stored), key=key)
             execute(
                 f"UPDATE {self._parked} SET key_hash = :key_hash, record = :record WHERE number = :number",
                 {"key_hash": new_key["key_hash"], "record": _encoded(record), "number": number},
@@ -324,61 +343,7 @@ class Store:
             count += len(unblocked)
         return count
 
-    # ---- for an operator
-
-    def counts(self, execute: Execute) -> Sequence[tuple[Status, int, int]]:
-        """Return each status of parked records, with their number and the age of the oldest in ms."""
-        return execute(
-            f"""SELECT status, count(*), {{now}} - min(parked_ms) FROM {self._parked}
-            WHERE position_id IN ({self._own_rows}) GROUP BY status""",
-            {"inbox": self._name},
-        )
-
-    def parked(self, execute: Execute, limit: int) -> list[tuple[str, Status, int, str | None, Record]]:
-        """Return the id, status, failures, error and record of the oldest parked records, the blocked ones last."""
-        rows = execute(
-            f"""SELECT id, status, failures_count, error, record FROM {self._parked}
-            WHERE position_id IN ({self._own_rows}) ORDER BY status = 'blocked', number LIMIT :limit""",
-            {"inbox": self._name, "limit": limit},
-        )
-        return [(row[0], row[1], row[2], row[3], _decode_record(row[4])) for row in rows]
-
-    def retry(self, execute: Execute, ids: Sequence[str] | None) -> int:
-        """Give these records, or with None all failed ones, their retries again. Return their number."""
-        start = f"UPDATE {self._parked} SET status = 'retrying', failures_count = 0, due_ms = {{now}}"
-        return len(self._change_parked(execute, f"{start} WHERE status <> 'blocked' AND", ids))
-
-    def drop(self, execute: Execute, ids: Sequence[str] | None) -> int:
-        """Delete these records, or with None all failed ones, and return their number."""
-        dropped = self._change_parked(execute, f"DELETE FROM {self._parked} WHERE", ids)
-        keys_by_row: dict[int, list[str | None]] = {}
-        for row_id, key_hash in dropped:
-            keys_by_row.setdefault(row_id, []).append(key_hash)
-        for row_id, key_hashes in keys_by_row.items():  # only these rows are sure to be locked
-            self._unblock_next(execute, row_id, filter(None, key_hashes))
-            execute(
-                f"""UPDATE {self._positions}
-                SET parked_count = (SELECT count(*) FROM {self._parked} WHERE position_id = :id) WHERE id = :id""",
-                {"id": row_id},
-            )
-        return len(dropped)
-
-    def _change_parked(self, execute: Execute, start: str, ids: Sequence[str] | None) -> list[tuple[int, str | None]]:
-        locked = execute(
-            f"UPDATE {self._positions} SET stamp = :stamp WHERE inbox = :inbox AND parked_count > 0 RETURNING id",
-            {"inbox": self._name, "stamp": new_stamp()},
-        )
-        if not locked:
-            return []
-        row_ids = ", ".join(str(int(row_id)) for (row_id,) in locked)
-        end = f"AND position_id IN ({row_ids}) RETURNING position_id, key_hash"
-        if ids is None:
-            rows = list(execute(f"{start} status = 'failed' {end}"))
-        else:
-            rows = []
-            for names, parameters in parameter_lists(ids):
-                rows += execute(f"{start} id IN ({', '.join(names)}) {end}", parameters)
-        return [(row[0], row[1]) for row in rows]
+    # ---- for a resume or a reset
 
     def lock_rows(self, execute: Execute, topic: str | None, partition: int | None) -> list[PositionRow]:
         """Wait for the running transactions of these positions, or of all, and return their rows."""

@@ -24,6 +24,7 @@ from kraft_log._clock import monotonic
 from kraft_log.core import vitals
 from kraft_log.core.databases.database import BlockingUseError
 from kraft_log.core.databases.own_connection import OwnConnection
+from kraft_log.core.databases.selection import Selection
 from kraft_log.core.outbox.bell import Bell
 from kraft_log.core.outbox.inspection import KEEPALIVE_MS, LOCKING_PROBLEM, denied_names, missing_names, unread_tables
 from kraft_log.core.outbox.paused_topics import PausedTopics
@@ -84,7 +85,7 @@ _DATABASE_BEHIND: Final = (
     "it may have been written: the cluster has later batches of this outbox than the database knows, as after a "
     "restore of the database"
 )
-_ADVICE: Final = "Outbox.failed_rows lists such rows, and Outbox.retry and Outbox.drop release them"
+_ADVICE: Final = "`kraft outbox failed` lists such rows, and `kraft outbox retry` and `drop` release them"
 
 
 Progress = Literal["busy", "drained", "idle", "waiting"]
@@ -505,8 +506,8 @@ class Relay:
         if monotonic() < self._reminder_s:
             return
         self._reminder_s = monotonic() + REMINDER_S
-        for row_id, _, _, _, error in self._store.failed_rows(1):
-            log.warning("the outbox has failed rows, and the oldest is %s: %s. %s.", row_id, error, _ADVICE)
+        if (oldest := next(self._store.select(Selection(("refused", "in_doubt"))), None)) is not None:
+            log.warning("the outbox has failed rows, and the oldest is %s: %s. %s.", oldest.id, oldest.error, _ADVICE)
 
 
 def _sleep(stop: Stop, seconds: float) -> None:

@@ -112,7 +112,10 @@ class NewRow:
         }
 
     def insert(self, tx: object, place: Place | None = None) -> str:
-        """Insert the row, and return the reference that it has as a job. Without a place, `tx` decides the table."""
+        """Insert the row, and return the reference that it has as a job. Without a place, `tx` decides the table.
+
+        The row of a record that an inbox applies again is left out, or is stored as `in_doubt` (P11).
+        """
         link = link_of(tx, None if place is None else place.database)
         link.check_rollback()
         prefix = "" if place is None else place.prefix_for(link)

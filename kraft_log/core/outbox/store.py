@@ -16,6 +16,7 @@ Invariants (P8):
 
 from __future__ import annotations
 
+import heapq
 import os
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar
 
@@ -24,6 +25,7 @@ import msgspec
 from kraft_log.core.databases.dialects import as_parameter
 from kraft_log.core.databases.parameter_lists import parameter_lists
 from kraft_log.core.databases.places import Place
+from kraft_log.core.databases.selection import PAGE_ROWS
 from kraft_log.core.databases.tables import create_missing
 from kraft_log.core.outbox.eager_jobs import eager_status
 from kraft_log.core.outbox.rows import ClaimedRow, Details, decode_details
@@ -31,12 +33,14 @@ from kraft_log.core.outbox.tables import FIRST_SEQUENCE, LOCK_RELAY_ROW, NEW_WRI
 from kraft_log.records import to_bytes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from kraft_log.core.databases.database import Access, Database, Link, Parameters
     from kraft_log.core.databases.dialects import Dialect
+    from kraft_log.core.databases.selection import Item, Selection
 
 T = TypeVar("T")
+Condition = tuple[str, "Mapping[str, object]"]
 Failure = Literal["refused", "in_doubt"]
 RowStatus = Literal["delayed", "waiting", "claimed", "blocked"] | Failure
 """The column `status` of a row."""
@@ -195,10 +199,9 @@ class _Transaction:
         elif jobs:
             self.execute(_KEEP_JOBS.replace("{jobs}", "VALUES (:id, :queue, :ref, {now})"), jobs)
 
-    def remove(self, condition: str, parameters: Mapping[str, object], *, is_drop: bool = False) -> int:
+    def remove(self, conditions: Iterable[Condition], *, is_drop: bool = False) -> int:
         """Delete rows, and remember the jobs among them as cancelled or dropped, unless they may have been written."""
-        statement = f"DELETE FROM {{schema}}kraft_outbox WHERE {condition} RETURNING id, status, key_hash, details"
-        rows = self.execute(statement, parameters)
+        rows = self._change_all("DELETE FROM {schema}kraft_outbox", conditions, "id, status, key_hash, details")
         jobs: list[Mapping[str, object]] = [
             {"id": row_id, "queue": "" if is_drop else queue.wanted.name, "ref": None}
             for row_id, status, _, details in rows
@@ -221,12 +224,16 @@ class _Transaction:
                 [{"id": row_id, "subject": name, "version": last} for row_id, (name, last) in review.refusals.items()],
             )
 
-    def retry(self, condition: str, parameters: Mapping[str, object]) -> int:
+    def retry(self, conditions: Iterable[Condition]) -> int:
         status = "CASE WHEN due_ms > {now} THEN 'delayed' ELSE 'waiting' END"  # an inbox's row may still have a delay
-        statement = f"UPDATE {{schema}}kraft_outbox SET status = {status}, error = NULL WHERE {condition}"
-        rows = self.execute(f"{statement} RETURNING key_hash", parameters)
+        start = f"UPDATE {{schema}}kraft_outbox SET status = {status}, error = NULL"
+        rows = self._change_all(start, conditions, "key_hash")
         self.unblock(key_hash for (key_hash,) in rows)
         return len(rows)
+
+    def _change_all(self, start: str, conditions: Iterable[Condition], columns: str) -> list[Any]:
+        statements = ((f"{start} WHERE {condition} RETURNING {columns}", some) for condition, some in conditions)
+        return [row for statement, parameters in statements for row in self.execute(statement, parameters)]
 
     def unblock(self, key_hashes: Iterable[int | None]) -> None:
         """Let the blocked rows of these keys wait again. The next claim blocks those behind another failed row."""
@@ -447,8 +454,8 @@ class Store:
         outdated = "SELECT id FROM {schema}kraft_outbox_refusals WHERE subject = :subject AND version <> :version"
 
         def work(change: _Change) -> int:
-            count = sum(
-                change.retry(f"status = 'refused' AND id IN ({outdated})", {"subject": subject, "version": version})
+            count = change.retry(
+                (f"status = 'refused' AND id IN ({outdated})", {"subject": subject, "version": version})
                 for subject, version in latest_versions.items()
             )
             change.execute(
@@ -477,32 +484,46 @@ class Store:
     def cancel(self, row_id: str) -> None:
         """Remove the row, unless a relay may have written it."""
         condition = "id = :id AND status NOT IN ('claimed', 'in_doubt')"
-        self._change(lambda change: change.remove(condition, {"id": row_id}))
+        self._change(lambda change: change.remove([(condition, {"id": row_id})]))
 
     def cancel_uncommitted(self, row_id: str) -> None:
         """Remove a row that only this store's joined transaction sees. No relay can have it, so this takes no lock."""
         prefix = self.prefix
-        self.access.transact(lambda link: _Transaction(link, prefix).remove("id = :id", {"id": row_id}))
+        self.access.transact(lambda link: _Transaction(link, prefix).remove([("id = :id", {"id": row_id})]))
 
-    def retry(self, chosen: Failure | Sequence[str]) -> int:
-        """Let the failed rows with this status or these ids wait again, and count them."""
-        return self._change(lambda change: sum(change.retry(*some) for some in _conditions(chosen)))
+    def retry(self, ids: Sequence[str]) -> int:
+        """Let the failed rows with these ids wait again, and count them."""
+        return self._change(lambda change: change.retry(_conditions(ids))) if ids else 0
 
-    def drop(self, chosen: Failure | Sequence[str]) -> int:
-        """Remove the failed rows with this status or these ids, and count them."""
-        return self._change(lambda change: sum(change.remove(*some, is_drop=True) for some in _conditions(chosen)))
+    def drop(self, ids: Sequence[str]) -> int:
+        """Remove the failed rows with these ids, and count them."""
+        return self._change(lambda change: change.remove(_conditions(ids), is_drop=True)) if ids else 0
+
+    def select(self, selection: Selection) -> Iterator[Item]:
+        """Yield the failed rows that match, the oldest first."""
+        of_key = "" if selection.key is None else "AND key = :key"
+
+        def of_status(status: str) -> Iterator[Item]:
+            statement = f"""
+                SELECT number, id, status, error, due_ms FROM {{schema}}kraft_outbox
+                WHERE status = '{status}' AND number > :after {of_key} ORDER BY status, number LIMIT {PAGE_ROWS}"""
+            return selection.items(lambda after: self._read(statement, {"key": selection.key, "after": after}))
+
+        return heapq.merge(*map(of_status, selection.statuses))
 
     def counts(self) -> Sequence[tuple[RowStatus, int, int]]:
         """Return each status with its number of rows and the ms since its oldest row was due."""
         return self._read(f"SELECT {_STATUS}, count(*), {{now}} - min(due_ms) FROM {{schema}}kraft_outbox GROUP BY 1")
 
-    def failed_rows(self, count: int) -> Sequence[tuple[str, Failure, str, bytes | None, str]]:
-        """Return the id, status, topic, key and error of the oldest failed rows."""
-        return self._read(
-            f"SELECT id, status, topic, key, error FROM {{schema}}kraft_outbox WHERE status IN {_FAILED} "
-            f"{_SORTED} LIMIT :count",
-            {"count": count},
-        )
+    def failed_rows(self, ids: Sequence[str]) -> list[tuple[str, Failure, str, bytes | None, str, int]]:
+        """Return the id, status, topic, key, error and time of those rows that are still failed."""
+        columns = "id, status, topic, key, error, due_ms"
+        found = {
+            row[0]: row
+            for condition, parameters in _conditions(ids)
+            for row in self._read(f"SELECT {columns} FROM {{schema}}kraft_outbox WHERE {condition}", parameters)
+        }
+        return [found[row_id] for row_id in ids if row_id in found]
 
     def waiting_rows(self, count: int) -> list[tuple[ClaimedRow, int | None]]:
         """Return the first rows that have not failed, each with the end of its delay if it has one."""
@@ -521,7 +542,6 @@ def _claimed_rows(rows: Iterable[Sequence[Any]]) -> list[ClaimedRow]:
     ]
 
 
-def _conditions(chosen: Failure | Sequence[str]) -> list[tuple[str, Mapping[str, object]]]:
-    if isinstance(chosen, str):
-        return [("status = :status", {"status": chosen})]
-    return [(f"id IN ({', '.join(names)}) AND status IN {_FAILED}", ids) for names, ids in parameter_lists(chosen)]
+def _conditions(ids: Sequence[str]) -> list[Condition]:
+    """Only the index of the ids can serve these conditions, so each costs no more than its own rows."""
+    return [(f"id IN ({', '.join(names)}) AND status || '' IN {_FAILED}", some) for names, some in parameter_lists(ids)]

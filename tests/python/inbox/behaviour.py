@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import threading
-import time
 
 import pytest
 
@@ -100,7 +99,7 @@ def check_a_handler_that_keeps_blocking_the_event_loop_is_parked(app):
         return
 
     async def block(_):
-        time.sleep(0.7)  # noqa: ASYNC251 - sleeps: that is the handler's mistake
+        threading.Event().wait(0.7)
 
     inbox = new_inbox(app, "a1 b1 c1", lambda event: [block] if event == "b1" else (), time_limit_s=0.3)
     with pytest.MonkeyPatch.context() as patch:

@@ -25,7 +25,8 @@ class Shop:
         self.query(f"CREATE TABLE notes (number {counter} PRIMARY KEY, event TEXT)")
 
     def inbox(self, handler=None, *, model=str, many=False, start=None, name=None, engine=None, **options):
-        options.setdefault("retry_delays_s", ())
+        if set(delays_s := options.setdefault("retry_delays_s", ())) == {0}:
+            options.setdefault("max_deliveries", len(delays_s) + 1)
         inbox = Inbox(engine or self.engine, name or self.topic, client=self.client, **options)
         inbox.on(self.topic, model, many=many, start=start)(handler or (self.handle_many if many else self.handle))
         inbox.create_tables()

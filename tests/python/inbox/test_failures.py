@@ -434,7 +434,7 @@ def test_the_record_during_which_processes_die_is_found_and_parked(sqlite_shop):
             inbox.drain()
     inbox.drain()
     assert (shop.notes(), parked(inbox)) == ("a1 c1", {"b1": "failed", "b2": "blocked"})
-    assert inbox.parked()[0].error == "ChildProcessError: its process has ended while it ran"
+    assert inbox.parked()[0].error == "ChildProcessError: its process has ended while it ran, 2 times in a row"
 
 
 @pytest.mark.regression

@@ -72,7 +72,8 @@ while role := sys.stdin.readline().strip():  # a fork replaces a killed process 
     elif role == "relay":
         Outbox(sa.create_engine(source), client=Client(servers)).relay()
     else:
-        inbox = Inbox(sa.create_engine(target), topic, client=Client(servers), retry_delays_s=[0, 1], time_limit_s=3)
+        options = {"retry_delays_s": [0, 1], "max_deliveries": 3, "time_limit_s": 3}
+        inbox = Inbox(sa.create_engine(target), topic, client=Client(servers), **options)
         inbox.on(topic, dict, many=variant == "lists")(apply_list if variant == "lists" else apply)
         inbox.run()
 """

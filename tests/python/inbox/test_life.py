@@ -94,7 +94,7 @@ class Life:
             self.outbox.send(tx, f"{self.name}-mails", number)
 
     def inbox(self):
-        inbox = Inbox(self.engine, self.name, client=self.client, retry_delays_s=20 * [0])
+        inbox = Inbox(self.engine, self.name, client=self.client, retry_delays_s=20 * [0], max_deliveries=21)
         for topic, start in self.starts.items():
             inbox.on(topic, int, start=start, many=self.chance.random() < 0.3)(self.handle)
         return inbox

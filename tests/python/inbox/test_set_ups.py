@@ -1,4 +1,4 @@
-"""The inbox behaves in the same way with each library and driver."""
+"""The inbox behaves in the same way with each library and driver (P9)."""
 
 import pytest
 
