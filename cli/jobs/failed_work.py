@@ -9,13 +9,13 @@ import click
 import msgspec
 
 from cli.jobs.failure_filters import filter_options, time_text
-from cli.jobs.function_host import Service
 from cli.jobs.service_calls import call_service
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, print_document, print_rows
+from kraft_log.core.hosting.messages import Service
 from kraft_log.failed_work import FailureSummary
 
 Document = dict[str, Any]

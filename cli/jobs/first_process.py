@@ -8,7 +8,7 @@ import os
 import signal
 from typing import NoReturn
 
-from cli.jobs.function_host import STOP_SIGNALS
+from kraft_log.core.hosting.process import STOP_SIGNALS
 
 
 def fork_if_first_process() -> None:

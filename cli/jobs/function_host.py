@@ -1,10 +1,7 @@
 """The program that imports the function of `kraft work --call` or the queue of `--tasks`, and runs the jobs.
 
-For `--outbox` and `--inbox`, a further process of this program gets no jobs, and only runs that service. For
-`kraft outbox` and `kraft inbox`, it calls one method of that object.
-
 The command runs this file as a script in a new interpreter, because the application may have packages with the same
-names as Kraft's. So the file imports only `kraft_log` and msgspec. The command imports the messages from here.
+names as Kraft's. So the file imports only `kraft_log`.
 
 The process holds no lock and has no connection to the cluster. Blocking functions run in threads, and coroutines on one
 event loop in the main thread. That loop starts only with the first coroutine, because under gevent blocking functions
@@ -17,9 +14,7 @@ signal handlers, or use an SQLite connection that the import has opened.
 import _thread
 import asyncio
 import contextlib
-import importlib
 import inspect
-import itertools
 import logging
 import os
 import signal
@@ -27,28 +22,36 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 import traceback
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import Context, copy_context
 from dataclasses import dataclass, field
-from pathlib import Path
-from typing import Any, Final, Literal
-
-import msgspec
-from msgspec import Struct
+from typing import Any, Final
 
 from kraft_log._clock import monotonic
-from kraft_log.core import vitals
-from kraft_log.core.queues.delivery_log import JsonFormatter, application_prints_json, delivery_line, log_delivery
+from kraft_log.core.hosting.messages import (
+    HostOptions,
+    InterruptJob,
+    JobEnded,
+    Message,
+    Ready,
+    ReportFailure,
+    Signalled,
+    StartJob,
+    Stopping,
+    Unusable,
+    frame_of,
+    read_messages,
+)
+from kraft_log.core.hosting.process import handle_signals, run_host, set_up_log
+from kraft_log.core.queues.delivery_log import application_prints_json, delivery_line, log_delivery
 from kraft_log.core.queues.handlers import (
     JobOutcome,
     await_function,
     call_function,
     check_function,
-    enable_log,
     job_name,
     jobs_log,
     log,
@@ -59,153 +62,10 @@ from kraft_log.core.runtimes.blocking_runtime import JobThreads
 from kraft_log.core.tasks.task_declaration import Declaration
 from kraft_log.records import Job
 
-SIZE_BYTES: Final = 4
-READ_BYTES: Final = 2**16
-STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 WAKE_S: Final = 1.0
 """How often the main thread wakes, because only then does it handle a signal that another thread has received."""
-PULSE_S: Final = 0.5
 LEFTOVERS_S: Final = 0.05
 """How often a coroutine that has ended past its time limit checks whether what it may have started has ended too."""
-
-Service = Literal["outbox", "inbox"]
-
-
-class HostOptions(Struct, frozen=True, kw_only=True):
-    """The options of the command that this process needs. It gets them as JSON in its last argument."""
-
-    runs_tasks: bool = False
-    slots_count: int = 1
-    """How many jobs may run at a time, in a process and in the processes that it replaces together."""
-    accepts_late: bool = False
-    is_quiet: bool = False
-    prints_json: bool = False
-    topics: tuple[str, ...] = ()
-    """The topics that the command names. Without any, a worker of tasks reads all topics of its queue."""
-    group: str = ""
-    """The group that the command names. A worker of tasks has the group of its queue instead."""
-    runs_relay: bool = False
-    runs_inbox: bool = False
-    drains_service: bool = msgspec.field(default=False, name="drains_relay")
-    """Whether the process does the service's work before it reports that it is ready, and none afterwards."""
-    takes_call: bool = False
-    """Whether the process gets a `ServiceCall` instead of running the service."""
-    reports_vitals: bool = False
-
-    @property
-    def service(self) -> Service | None:
-        """What the process runs instead of jobs."""
-        if self.runs_inbox:
-            return "inbox"
-        return "outbox" if self.runs_relay else None
-
-
-class Message(Struct, tag=True, array_like=True):
-    """What the command and this process send each other over a socket, as its size and then MessagePack."""
-
-
-class StartJob(Message):
-    number: int
-    job: Job
-
-
-class InterruptJob(Message):
-    number: int
-    has_lock: bool
-    is_overdue: bool
-    is_cancelled: bool
-
-
-class ReportFailure(Message):
-    """A delivery has failed, and its own process has not told Sentry and OpenTelemetry, as after a crash."""
-
-    job: Job
-    problem: str
-
-
-class Stopping(Message):
-    """The command is shutting down, which the jobs should know."""
-
-
-class Ready(Message):
-    """The function or the queue was imported."""
-
-    prints_json: bool
-    """Whether the process prints its log as JSON, so that the command must do the same."""
-    declaration: Declaration | None
-    trimmed_topics: list[str]
-    """The command's topics whose Django backend has `delete_finished`. Only the command knows their queue."""
-    is_observed: bool = False
-    """Whether the application has set up Sentry or OpenTelemetry."""
-
-
-class Unusable(Message):
-    """The function could not be imported, or is no handler. The process then exits."""
-
-    problem: str
-    is_missing: bool = False
-    traceback: str = ""
-
-
-class JobEnded(Message):
-    number: int
-    verdict: JobOutcome
-    line: str = ""
-    """A line about the delivery for the command to print. A log record for each would halve the rate of short tasks."""
-    is_reported: bool = False
-    """Whether the process has reported the delivery as failed."""
-
-
-class Vitals(Message):
-    report: vitals.Report
-
-
-class Pulse(Message):
-    """The threads of an inbox's process can run, so one of them watches the handler's time limit."""
-
-    time_limit_s: float
-
-
-class ServiceCall(Message):
-    method: str
-    arguments: tuple[object, ...]
-    keywords: dict[str, object]
-
-
-class ServiceResult(Message):
-    content: bytes
-    """What the method of the `ServiceCall` has returned, as MessagePack."""
-
-
-class Signalled(Message):
-    """The process has got one of the `STOP_SIGNALS`, and asks to be ended when its jobs have finished."""
-
-
-_AnyMessage = StartJob | InterruptJob | ReportFailure | Stopping | Ready | Unusable | JobEnded | Vitals | Signalled
-_decode: Final = msgspec.msgpack.Decoder(_AnyMessage | Pulse | ServiceCall | ServiceResult).decode
-
-
-def host_command(name: str, descriptor: int, options: HostOptions) -> list[str]:
-    """Return the command that starts this program for `module:name`, with the descriptor of its socket."""
-    return [sys.executable, "-P", __file__, name, str(descriptor), msgspec.json.encode(options).decode()]
-
-
-def frame_of(message: Message) -> bytes:
-    content = msgspec.msgpack.encode(message)
-    return len(content).to_bytes(SIZE_BYTES) + content
-
-
-def read_messages(link: socket.socket) -> Iterator[list[Message]]:
-    """Yield the messages that arrive together on the socket, until the other process closes it or ends."""
-    unread = bytearray()
-    with contextlib.suppress(ConnectionError):
-        while chunk := link.recv(READ_BYTES):
-            unread += chunk
-            messages: list[Message] = []
-            while len(unread) >= (end := SIZE_BYTES + int.from_bytes(unread[:SIZE_BYTES])):
-                messages.append(_decode(unread[SIZE_BYTES:end]))
-                del unread[:end]
-            yield messages
 
 
 @dataclass(slots=True)
@@ -271,7 +131,7 @@ class _Host:
     def serve(self, ready: Ready) -> None:
         """Run jobs until the command closes the socket."""
         # The handler may have interrupted `_send`, so another thread sends. `threading` would wait for that thread.
-        _handle_signals(lambda: _thread.start_new_thread(self._send, (Signalled(),)))
+        handle_signals(lambda: _thread.start_new_thread(self._send, (Signalled(),)))
         threading.Thread(target=self._read_all, daemon=True).start()
         self._send(ready)
         while not self._is_closed:
@@ -447,59 +307,6 @@ def _has_children() -> bool:
     return True
 
 
-def stop_signals() -> list[signal.Signals]:
-    """Return the signals that stop this process. SIGHUP is left out if it is ignored, as under `nohup`, or handled."""
-    return [number for number in STOP_SIGNALS if number != signal.SIGHUP or signal.getsignal(number) == signal.SIG_DFL]
-
-
-def _handle_signals(on_signal: Callable[[], object]) -> None:
-    """Call `on_signal` at each of the `stop_signals`, but only in this process.
-
-    A child that a job forks gets the former handlers back. Otherwise it would survive SIGTERM, and a
-    `multiprocessing.Pool` would wait for it for ever. The signals are blocked during the fork, because a signal that
-    reached the child before its handlers are back would be lost.
-    """
-    masks = threading.local()
-
-    def handler(*_: object) -> None:
-        with contextlib.suppress(RuntimeError):  # no thread can be started, as when the process is ending
-            on_signal()
-
-    def before_fork() -> None:
-        masks.former = signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
-
-    def after_fork() -> None:
-        signal.pthread_sigmask(signal.SIG_SETMASK, masks.former)
-
-    def after_fork_in_child() -> None:
-        for number, former in formers.items():
-            if signal.getsignal(number) is handler:  # else this is a grandchild, and its parent has set a handler
-                signal.signal(number, former or signal.SIG_DFL)
-        after_fork()
-
-    formers = {number: signal.signal(number, handler) for number in stop_signals()}
-    for number in formers:
-        # A job in the main thread may be in a library that does not repeat an interrupted system call.
-        signal.siginterrupt(number, False)  # noqa: FBT003 - the function takes no keyword
-    os.register_at_fork(before=before_fork, after_in_parent=after_fork, after_in_child=after_fork_in_child)
-
-
-def _load(name: str) -> Any:
-    """Import the object that `module:name` names. Return it, or else an `Unusable`."""
-    module_name, _, path = name.partition(":")
-    try:
-        found: Any = importlib.import_module(module_name)  # noqa: TID251 - the user's module
-    except (Exception, SystemExit) as error:  # noqa: BLE001 - shown to the user
-        if isinstance(error, ModuleNotFoundError) and f"{module_name}.".startswith(f"{error.name}."):
-            return Unusable(f"there is no module {error.name} in {Path.cwd()} or {sys.prefix}", is_missing=True)
-        shown = traceback.format_exc().encode(errors="backslashreplace").decode()
-        return Unusable(f"the import of {module_name} has failed", traceback=shown)
-    for attribute in path.split("."):
-        if (found := getattr(found, attribute, None)) is None:
-            return Unusable(f"{module_name} has no {path}", is_missing=True)
-    return found
-
-
 def _handler_of(found: Any, *, runs_tasks: bool) -> tuple[Callable[[Job], object], Declaration | None] | Unusable:
     """Return the handler for the imported object, and its declaration if it is a queue."""
     tasks = sys.modules.get("kraft_log.tasks")
@@ -540,142 +347,28 @@ def _may_use_other_cluster(client: Any) -> bool:
     return client is not None and client._names_cluster and not is_chosen  # noqa: SLF001 - as above
 
 
-def _set_up_log(options: HostOptions, *, as_json: bool) -> bool:
-    """Print the worker's log to standard error, unless the application has chosen where it goes.
-
-    Return whether the command is to print a line for each delivery.
-    """
-    enable_log()
-    if log.hasHandlers():
-        return False
-    log.addHandler(handler := logging.NullHandler() if options.is_quiet else logging.StreamHandler())
-    handler.setFormatter(JsonFormatter() if as_json else logging.Formatter("kraft: %(message)s"))
-    if jobs_log.handlers:
-        handler.addFilter(lambda record: record.name != jobs_log.name)
-    shows_deliveries = options.runs_tasks and not (options.is_quiet or jobs_log.handlers or jobs_log.level or log.level)
-    if shows_deliveries and as_json:
-        jobs_log.setLevel(logging.INFO)
-    return shows_deliveries and not as_json
-
-
-def _run_service(found: Any, link: socket.socket, options: HostOptions) -> None:
-    """Run the outbox's relay or the inbox until the command closes the socket."""
-    class_name = f"{options.service}".title()
-    wanted_class: type | tuple[()] = getattr(sys.modules.get(f"kraft_log.{options.service}"), class_name, ())
-    if not issubclass(type(found), wanted_class):
-        link.sendall(frame_of(Unusable(f"it must be a kraft_log.{options.service}.{class_name}")))
+def _serve(found: Any, link: socket.socket, options: HostOptions) -> None:
+    if isinstance(loaded := _handler_of(found, runs_tasks=options.runs_tasks), Unusable):
+        link.sendall(frame_of(loaded))
         return
-    if options.takes_call:
-        for call in itertools.islice(itertools.chain.from_iterable(read_messages(link)), 1):
-            link.sendall(frame_of(_call_service(found, call)))
-        return
-    stop = threading.Event()
-
-    def await_close() -> None:
-        for _ in read_messages(link):
-            pass
-        stop.set()
-
-    def run(*, drain: bool) -> None:
-        if options.service == "outbox":
-            found._relay_as_main(stop, drain=drain)  # noqa: SLF001 - it exists for this program
-        else:
-            found._run_as_main(stop, drain=drain, on_stuck=lambda: _end_stuck_process(link))  # noqa: SLF001 - as above
-
-    threading.Thread(target=await_close, daemon=True).start()
-    ready = Ready(options.prints_json or application_prints_json(), None, [])
-    _set_up_log(options, as_json=ready.prints_json)
-    try:
-        if options.service == "inbox":
-            found._check_handlers()  # noqa: SLF001 - as above
-            threading.Thread(target=_send_pulses, args=(link, found._plan.time_limit_s), daemon=True).start()  # noqa: SLF001 - as above
-        if options.drains_service:
-            run(drain=True)
-    except Exception as error:  # noqa: BLE001 - shown to the user
-        link.sendall(frame_of(_failure_of(error)))
-        return
-    link.sendall(frame_of(ready))
-    if options.drains_service:
-        stop.wait()
-    else:
-        _handle_signals(lambda: link.sendall(frame_of(Signalled())))
-        run(drain=False)
-
-
-def _call_service(service: Any, call: Message) -> Message:
-    assert isinstance(call, ServiceCall)
-    try:
-        method = getattr(service, call.method)
-        result = service._call_as_main(lambda: method(*call.arguments, **call.keywords))  # noqa: SLF001 - it exists for this program
-    except Exception as error:  # noqa: BLE001 - shown to the user
-        return _failure_of(error)
-    return ServiceResult(msgspec.msgpack.encode(result))
-
-
-def _failure_of(error: Exception) -> Unusable:
-    return Unusable(f"{type(error).__name__}: {error}".partition("\n")[0])
-
-
-def _end_stuck_process(link: socket.socket) -> None:
-    """End this process at once, because a clean exit could wait for the handler that hangs."""
-    flush_reports()
-    with contextlib.suppress(OSError):
-        link.sendall(frame_of(Unusable("a handler is still running after its time limit")))
-        sys.stdout.flush()
-    os._exit(1)
-
-
-def _send_pulses(link: socket.socket, time_limit_s: float) -> None:
-    with contextlib.suppress(OSError):  # the command has closed the socket, so this process is ending
-        while True:
-            link.sendall(frame_of(Pulse(time_limit_s)))
-            time.sleep(PULSE_S)
-
-
-def _send_vitals(link: socket.socket, report: vitals.Report) -> None:
-    with contextlib.suppress(OSError):  # the command has closed the socket, so this process is ending
-        link.sendall(frame_of(Vitals(report)))
-
-
-def main() -> None:
-    """Serve the command. The arguments are `module:name`, the socket's descriptor, and the `HostOptions`."""
-    name = sys.argv[1]
-    descriptor = int(sys.argv[2])
-    options = msgspec.json.decode(sys.argv[3], type=HostOptions)
-    del sys.argv[1:]
-    os.set_inheritable(descriptor, False)  # noqa: FBT003 - the function takes no keyword
-    sys.path.insert(0, str(Path.cwd()))
-    found = _load(name)
-    # The socket gets its object only now, because the application may have replaced that class, as gevent does.
-    with socket.socket(fileno=descriptor) as link:
-        link.settimeout(None)
-        if options.reports_vitals:
-            vitals.listeners.append(lambda report: _send_vitals(link, report))
-        if options.service is not None and not isinstance(found, Unusable):
-            _run_service(found, link, options)
-            return
-        loaded = found if isinstance(found, Unusable) else _handler_of(found, runs_tasks=options.runs_tasks)
-        if isinstance(loaded, Unusable):
-            link.sendall(frame_of(loaded))
-            return
-        function, declaration = loaded
-        os.register_at_fork(after_in_child=link.close)  # only this process may report the end of a job
-        prints_json = options.prints_json or application_prints_json()
-        ready = Ready(prints_json, declaration, _trimmed_topics(options), is_observed())
-        sends_lines = _set_up_log(options, as_json=ready.prints_json)
-        if options.runs_tasks:
-            found._warn_if_eager()  # noqa: SLF001 - as above
-        if options.runs_tasks and _may_use_other_cluster(client := found._given_client):  # noqa: SLF001 - as above
-            log.warning(
-                "the queue enqueues with %r, but this worker uses the default cluster: name the same cluster with -b "
-                "or KRAFT_BOOTSTRAP_SERVER",
-                client,
-            )
-        group = options.group if declaration is None else declaration.name
-        # With a factory, the loop does not become the thread's current loop, which a blocking function might close.
-        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
-            _Host(function, link, runner, options, group=group, sends_lines=sends_lines).serve(ready)
+    function, declaration = loaded
+    os.register_at_fork(after_in_child=link.close)  # only this process may report the end of a job
+    prints_json = options.prints_json or application_prints_json()
+    ready = Ready(prints_json, declaration, _trimmed_topics(options), is_observed())
+    sends_lines = set_up_log(options, as_json=ready.prints_json)
+    if options.runs_tasks:
+        found._warn_if_eager()  # noqa: SLF001 - as above
+    if options.runs_tasks and _may_use_other_cluster(client := found._given_client):  # noqa: SLF001 - as above
+        log.warning(
+            "the queue enqueues with %r, but this worker uses the default cluster: name the same cluster with -b or "
+            "KRAFT_BOOTSTRAP_SERVER",
+            client,
+        )
+    group = options.group if declaration is None else declaration.name
+    # With a factory, the loop does not become the thread's current loop, which a blocking function might close.
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+        _Host(function, link, runner, options, group=group, sends_lines=sends_lines).serve(ready)
 
 
 if __name__ == "__main__":
-    main()
+    run_host(_serve)

@@ -1,7 +1,7 @@
 """The handler of `kraft work --call` and `--tasks`: a Python process that runs the jobs, and its replacement.
 
-`function_host.py` is the program of that process. Python can't stop a thread, so a function that ignores its time limit
-is ended together with its process.
+`function_host.py` is the program of that process, and `service_host.py` that of a relay's or an inbox's. Python can't
+stop a thread, so a function that ignores its time limit is ended together with its process.
 
 Invariant (Q7): the jobs of a process that crashes or is killed get their verdicts only when that process and all its
 descendants have ended.
@@ -17,8 +17,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
-from cli.jobs import function_host
-from cli.jobs.function_host import (
+from cli.jobs import function_host, service_host
+from cli.jobs.guarded_processes import GRACE_S, GuardedProcess, exit_text
+from cli.jobs.health import Part
+from cli.jobs.unreported_failures import UnreportedFailures
+from cli.jobs.worker_pool import WorkerPool
+from cli.terminal.failure import ExitCode, Failure
+from kraft_log.core.hosting.messages import (
     HostOptions,
     InterruptJob,
     JobEnded,
@@ -31,12 +36,10 @@ from cli.jobs.function_host import (
     Stopping,
     Unusable,
     Vitals,
+    frame_of,
+    read_messages,
 )
-from cli.jobs.guarded_processes import GRACE_S, GuardedProcess, exit_text
-from cli.jobs.health import Part
-from cli.jobs.unreported_failures import UnreportedFailures
-from cli.jobs.worker_pool import WorkerPool
-from cli.terminal.failure import ExitCode, Failure
+from kraft_log.core.hosting.process import host_command
 from kraft_log.core.queues.handlers import (
     GIVE_BACK,
     JobOutcome,
@@ -217,7 +220,8 @@ class FunctionProcess:
         self._sender = _MessageSender(self._link)
         with other_end:
             descriptor = other_end.fileno()
-            arguments = function_host.host_command(call.name, descriptor, call.options)
+            program = function_host if call.options.service is None else service_host
+            arguments = host_command(str(program.__file__), call.name, descriptor, call.options)
             self._process = pool.processes.start(arguments, call.environment, pass_fds=[descriptor])
         if self._process is None:
             self._is_over.set()
@@ -364,7 +368,7 @@ class FunctionProcess:
 
     def _read_all(self, process: GuardedProcess) -> None:
         """Act on the messages of the process. When it has ended, end its descendants and fail its remaining jobs."""
-        for messages in function_host.read_messages(self._link):
+        for messages in read_messages(self._link):
             for message in messages:
                 self._on_message(message)
             if lines := "".join([message.line for message in messages if isinstance(message, JobEnded)]):
@@ -439,7 +443,7 @@ class _MessageSender:
 
     def add(self, message: Message) -> None:
         with self._lock:
-            self._unsent += function_host.frame_of(message)
+            self._unsent += frame_of(message)
 
     def flush(self) -> None:
         with self._lock:

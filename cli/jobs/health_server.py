@@ -1,4 +1,4 @@
-"""Serves the health check and the Prometheus metrics of `kraft work --http`, without a login."""
+"""Serves the health check, the readiness probe and the metrics of `kraft work --http`, without a login."""
 
 import contextlib
 import http.server
@@ -16,7 +16,7 @@ REQUEST_S: Final = 10.0
 
 @contextlib.contextmanager
 def serving(health: Health, address: tuple[str, int]) -> Iterator[int]:
-    """Serve `/healthz` and `/metrics` during the block, and yield the port. Raises Failure if it can't listen."""
+    """Serve the three routes during the block, and yield the port. Raises Failure if it can't listen."""
 
     class Handler(http.server.BaseHTTPRequestHandler):
         timeout = REQUEST_S
@@ -59,7 +59,12 @@ def serving(health: Health, address: tuple[str, int]) -> Iterator[int]:
 def _response(health: Health, path: str) -> tuple[int, str]:
     if path == "/metrics":
         return 200, health.metrics()
-    if path != "/healthz":
-        return 404, "This is kraft work. It serves /healthz and /metrics.\n"
-    problems = health.problems()
-    return (503, "".join(f"{problem}\n" for problem in problems)) if problems else (200, "healthy\n")
+    if path == "/healthz":
+        return _verdict(health.problems(), "healthy")
+    if path == "/readyz":
+        return _verdict(health.unready_reasons(), "ready")
+    return 404, "This is kraft work. It serves /healthz, /readyz and /metrics.\n"
+
+
+def _verdict(reasons: list[str], success: str) -> tuple[int, str]:
+    return (503, "".join(f"{reason}\n" for reason in reasons)) if reasons else (200, f"{success}\n")

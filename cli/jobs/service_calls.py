@@ -9,20 +9,21 @@ import click
 import msgspec
 
 from cli.client.http_client import HttpClient
+from cli.jobs import service_host
 from cli.jobs.function_environment import function_environment
-from cli.jobs.function_host import (
+from cli.jobs.object_names import is_object_name
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.invocation import current
+from kraft_log.core.hosting.messages import (
     HostOptions,
     Service,
     ServiceCall,
     ServiceResult,
     Unusable,
     frame_of,
-    host_command,
     read_messages,
 )
-from cli.jobs.object_names import is_object_name
-from cli.terminal.failure import ExitCode, Failure
-from cli.terminal.invocation import current
+from kraft_log.core.hosting.process import host_command
 
 T = TypeVar("T")
 
@@ -33,12 +34,12 @@ def call_service(
     """Call a method of the object that `module:name` names, and return its result. Raises Failure."""
     if not is_object_name(name):
         raise click.UsageError(f"{name}: expected module:{service}, such as app.db:{service} for app/db.py.")
-    options = HostOptions(runs_relay=service == "outbox", runs_inbox=service == "inbox", takes_call=True)
+    options = HostOptions(service=service, takes_call=True)
     environment = function_environment(current(), lambda: HttpClient.of(current()).servers)
     link, other_end = socket.socketpair()
     with link:
         with other_end:
-            command = host_command(name, other_end.fileno(), options)
+            command = host_command(service_host.__file__, name, other_end.fileno(), options)
             # What the application prints must not get into the command's JSON.
             process = subprocess.Popen(command, env=environment, pass_fds=[other_end.fileno()], stdout=2)  # noqa: S603 - our own program
         with process:

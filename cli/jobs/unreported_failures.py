@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from cli.jobs.function_host import ReportFailure
+from kraft_log.core.hosting.messages import ReportFailure
 from kraft_log.core.queues.task_labels import task_and_id
 from kraft_log.records import Job
 

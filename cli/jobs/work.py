@@ -17,7 +17,6 @@ from cli.completion import complete_groups, complete_topics
 from cli.jobs.command_handler import CommandHandler
 from cli.jobs.first_process import fork_if_first_process
 from cli.jobs.function_environment import function_environment
-from cli.jobs.function_host import HostOptions, Service
 from cli.jobs.function_process import Call, keep_process
 from cli.jobs.health import Part
 from cli.jobs.object_names import is_object_name
@@ -26,6 +25,7 @@ from cli.jobs.worker_sessions import ClusterAccess, WorkerSession, access_of
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import KraftCommand, command, current, seconds
 from kraft_log.core import vitals
+from kraft_log.core.hosting.messages import HostOptions, Service
 from kraft_log.core.queues.worker import WorkOrder
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.blocking_runtime import run
@@ -130,7 +130,7 @@ class _WorkCommand(KraftCommand):
     "--http",
     "http_address",
     metavar="ADDRESS",
-    help="Serve /healthz and /metrics at HOST:PORT, at :PORT on all addresses, or at PORT on 127.0.0.1.",
+    help="Serve /healthz, /readyz and /metrics at HOST:PORT, at :PORT on all addresses, or at PORT on 127.0.0.1.",
 )
 def work(
     *,
@@ -182,6 +182,7 @@ def work(
 
     A new group begins with the oldest record. kraft group config changes that and the delays. A job runs again if its
     worker dies. If the cluster becomes unavailable, the worker waits for it, up to --timeout if given.
+    Without --timeout and --drain, a running worker also waits for a permission or a topic that it has lost.
 
     SIGTERM, SIGHUP or Ctrl-C lets the running jobs finish. Another signal, at least 1 s later, kills them and returns
     them to the queue. When a command fails or is killed, all processes that it has started are killed too.
@@ -232,6 +233,7 @@ def work(
     add_nodes(invocation, client, brokers := list_brokers(client))
     client.close()  # it has reported a wrong address or login with advice, and the workers have their own connections
     order = WorkOrder(topics, group_id, slots, drain, schema=decode, time_limit_s=time_limit_s, accept_late=accept_late)
+    order = structs.replace(order, outlasts_refusals=not drain and invocation.timeout_s is None)
     access = access_of(client, brokers[0]["cluster_id"] if brokers else None, invocation.timeout_s)
     pool = WorkerPool(invocation, access, order, stop_timeout_s=stop_timeout_s or math.inf)
     environment = function_environment(invocation, lambda: access.settings.servers)
@@ -266,7 +268,7 @@ def _service_task(
 ) -> partial[None]:
     """Watch the health of a relay or an inbox, and return the task that keeps its process running."""
     pool.health.add(part := Part("relay" if service == "outbox" else service, name), has_database=True)
-    own_options = structs.replace(options, runs_relay=service == "outbox", runs_inbox=service == "inbox")
+    own_options = structs.replace(options, service=service)
     return partial(keep_process, pool, Call(name, environment, own_options, None, part))
 
 
@@ -296,7 +298,7 @@ def _watched(
         run(session.ask(CALLS.list_clusters(), timeout_s=vitals.PROBE_INTERVAL_S))
 
     with serving(pool.health, address) as port, vitals.probing(None, ask_cluster):
-        pool.notices.print(f"serving /healthz and /metrics at port {port}")
+        pool.notices.print(f"serving /healthz, /readyz and /metrics at port {port}")
         yield
 
 

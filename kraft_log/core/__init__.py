@@ -8,6 +8,7 @@ A call of a client begins in the folder of its feature:
 - `tasks/`: Python functions as the jobs of a queue.
 - `outbox/`: rows in the application's database, and their relay.
 - `inbox/`: records that are applied to the application's database. `databases/` runs the statements of both.
+- `hosting/`: the processes in which the command runs an application's jobs, relay or inbox.
 
 All features reach the cluster through these folders:
 - `access/` finds the cluster and logs in. Nodes share its reader of properties files.

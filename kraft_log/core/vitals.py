@@ -8,16 +8,30 @@ import math
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextvars import copy_context
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from kraft_log._clock import monotonic
 
 PROBE_INTERVAL_S: Final = 5.0
 
+Milestone = Literal["started", "worked"]
+"""A part has `started` once its code and its set-up have passed their checks, and has `worked` after a success."""
+
+
+class Problem(NamedTuple):
+    text: str
+    """It has no content of a record, because the health check needs no login."""
+    since_s: float
+    bars_readiness: bool
+    """Whether the process must not replace another one, because it would not take over that one's work."""
+
+
 reached_s: Final[dict[str, float]] = {}
 """The monotonic time of the last success at the `cluster` and at the `database`."""
-problems: Final[dict[str, str]] = {}
-"""The lasting problems by their names. A text has no content of a record, because the health check needs no login."""
+problems: Final[dict[str, Problem]] = {}
+"""What `Problems` has noted, under names of its choice."""
+milestones: Final[set[Milestone]] = set()
+_has_news: Final = threading.Event()
 
 
 def note_cluster() -> None:
@@ -28,21 +42,20 @@ def note_database() -> None:
     reached_s["database"] = monotonic()
 
 
-def note_problem(name: str, text: str | None) -> None:
-    """Note a problem that makes the process unhealthy, or with None that it has ended."""
-    if text is None:
-        problems.pop(name, None)
-    else:
-        problems[name] = text
+def note_milestone(milestone: Milestone) -> None:
+    if milestone not in milestones:
+        milestones.add(milestone)
+        _has_news.set()
 
 
 class Report(NamedTuple):
     """A copy of a process's facts. Monotonic times mean the same in all processes of a machine."""
 
     reached_s: dict[str, float]
-    problems: dict[str, str]
+    problems: dict[str, Problem]
     figures: dict[str, float]
     """The values of the process's own metrics by their names. It is empty if the last probe has failed."""
+    milestones: frozenset[Milestone]
 
 
 listeners: Final[list[Callable[[Report], object]]] = []
@@ -62,6 +75,7 @@ def probing(
 
     def probe() -> None:
         while not has_ended.is_set():
+            _has_news.clear()
             figures: Mapping[str, float] = {}
             if read_figures is not None:
                 with contextlib.suppress(Exception):
@@ -70,9 +84,10 @@ def probing(
             if monotonic() > reached_s.get("cluster", -math.inf) + PROBE_INTERVAL_S:
                 with contextlib.suppress(Exception):
                     ask_cluster()
+            passed = frozenset(milestones)  # first, because a part notes its problems before it has started
             for listener in listeners:
-                listener(Report(reached_s.copy(), problems.copy(), dict(figures)))
-            has_ended.wait(PROBE_INTERVAL_S)
+                listener(Report(reached_s.copy(), problems.copy(), dict(figures), passed))
+            _has_news.wait(PROBE_INTERVAL_S)
 
     if listeners:
         # The context names the event loop of an async engine.
@@ -81,3 +96,4 @@ def probing(
         yield
     finally:
         has_ended.set()
+        _has_news.set()

@@ -293,6 +293,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A row of the outbox {{ $labels.name }} has waited for {{ $value | humanizeDuration }}"
+      # Only a relay reads the age of the rows, so the rule above is silent without one. A retired outbox fires for a day.
+      - alert: KraftOutboxWithoutRelay
+        expr: >-
+          count by (job, namespace, name) (last_over_time(kraft_work_database_silence_seconds{part="relay"}[1d]))
+          unless count by (job, namespace, name) (kraft_work_database_silence_seconds{part="relay"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "All relays of the outbox {{ $labels.name }} are gone, so its rows stay in the database"
       - alert: KraftInboxRecordParked
         expr: max by (job, namespace, name) (kraft_work_inbox_oldest_age_seconds) > 900
         for: 1m

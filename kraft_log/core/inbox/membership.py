@@ -15,6 +15,7 @@ import threading
 from typing import TYPE_CHECKING, Final
 
 from kraft_log._clock import monotonic
+from kraft_log.core import vitals
 from kraft_log.core.consuming.instance import SESSION_TIMEOUT_S_MIN, Instance, Reading
 from kraft_log.core.consuming.member import CONFIRMED_S, HEARTBEAT_S, LEAVE_S
 from kraft_log.core.inbox.group_reads import name_prefix, read_commits, read_strangers
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 
     from kraft_log.core.consuming.held_records import Partition
     from kraft_log.core.inbox.facts import Commit
-    from kraft_log.core.inbox.problems import Problems
+    from kraft_log.core.problems import Problems
     from kraft_log.core.requests.session import Session
 
 FIRST_POLL_INTERVAL_S: Final = 0.01
@@ -167,6 +168,8 @@ class Membership:
         if not consumers and not databases:
             self.obstacle = None
             self._problems.end("members", "its group has no other member any more")
+            if is_member:  # until then, another database's instance may be joining too
+                vitals.note_milestone("started")
             return False
         if databases:
             strangers = f"an inbox of the same name in another database, at {escaped(min(databases.values()))}"
@@ -177,7 +180,9 @@ class Membership:
         effect = "it waits outside its group, which has" if must_wait else "its group gives some partitions to"
         text = f"{effect} {strangers}. {advice}"
         self.obstacle = text if asked_s > self._waiting_since_s + SESSION_TIMEOUT_S_MIN else None
-        self._problems.note("members", text)
+        self._problems.note("members", text, bars_readiness=bool(rivals))
+        if not rivals:  # the deployment may be meant to replace the consumer
+            vitals.note_milestone("started")
         return must_wait
 
     async def _step_out(self) -> None:

@@ -23,7 +23,6 @@ from msgspec import structs
 from kraft_log.core.inbox import stops
 from kraft_log.core.inbox.late_schemas import encoded_part
 from kraft_log.core.inbox.pages import Cursor, Page
-from kraft_log.core.inbox.problems import first_line
 from kraft_log.core.inbox.series import Failure, Work
 from kraft_log.core.inbox.store import Change, MovedError, Trial, Verdict, hash_of
 from kraft_log.core.inbox.verdicts import (
@@ -35,6 +34,7 @@ from kraft_log.core.inbox.verdicts import (
     verdict_of,
 )
 from kraft_log.core.outbox.repeats import present_repeat
+from kraft_log.core.problems import first_line
 from kraft_log.core.queues.handlers import log
 from kraft_log.errors import KraftError
 
@@ -112,7 +112,6 @@ class Partition:
         self.has_read = False
         self.applied_count = 0
         self.failures_count = 0
-        self.paused_until_s = -math.inf
         self._shared = shared
         self._handler = handler
         self._schemas = schemas

@@ -10,6 +10,7 @@ import threading
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kraft_log._clock import monotonic
+from kraft_log.core import vitals
 from kraft_log.core.databases.database import BlockingUseError
 from kraft_log.core.inbox import stops
 from kraft_log.core.inbox.attempts import Attempts
@@ -19,11 +20,11 @@ from kraft_log.core.inbox.late_schemas import LateSchemas
 from kraft_log.core.inbox.membership import Membership
 from kraft_log.core.inbox.pages import Cursor, LostPosition, Page, Result, next_wait_ms, read_bounds, read_pages
 from kraft_log.core.inbox.partition import HeldUpError, Partition, Surroundings
-from kraft_log.core.inbox.problems import Problems
 from kraft_log.core.inbox.series import cause_of
-from kraft_log.core.inbox.store import Drain, MovedError, PositionRow, Store, new_stamp
+from kraft_log.core.inbox.store import Drain, MissingTablesError, MovedError, PositionRow, Store, new_stamp
 from kraft_log.core.inbox.tombstones import TombstoneCheck
 from kraft_log.core.inbox.troubles import Troubles
+from kraft_log.core.problems import Problems
 from kraft_log.core.queues.handlers import log
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.errors import KraftError, Refused
@@ -109,13 +110,11 @@ class Runner:
         self._stop = stop
         self._instance = new_stamp()
         self._attempts = Attempts(place.database, plan.sessionmaker, plan.name, plan.time_limit_s)
-        self._problems = Problems(plan.name)
+        self._problems = Problems(f"inbox {plan.name}: ")
         self._news = threading.Event()
         self._membership = Membership(session, plan.name, list(plan.handlers), self._problems, self._news.set)
         self._assignment: frozenset[tuple[str, int]] = frozenset()
         self._partitions: dict[tuple[str, int], Partition] = {}
-        self._pauses_s: dict[str, float] = {}
-        """The last pause of each partition that keeps failing."""
         self._rows: list[PositionRow] = []
         self._reads: dict[str, _Read] = {}
         self._look_due_s = -math.inf
@@ -153,7 +152,6 @@ class Runner:
             self._problems.end_all()
 
     def _loop(self, ends: Mapping[str, Bounds] | None, *, ends_if_stuck: bool) -> None:
-        pause_s = FIRST_PAUSE_S
         while not self._stop.is_set() and not (ends_if_stuck and self._needs_new_process()):
             self._news.clear()
             try:
@@ -165,24 +163,23 @@ class Runner:
                     raise
                 # The first failure may only be that of a connection which has ended while it was idle.
                 text = "it can't use its database, and retries"
-                self._problems.note("database", text, error, is_usual=pause_s == FIRST_PAUSE_S)
+                lacks_tables = isinstance(error, MissingTablesError)
+                is_usual = "database" not in self._problems
+                self._problems.note("database", text, error, is_usual=is_usual, bars_readiness=lacks_tables)
                 self._look_due_s = -math.inf
-                self._sleep(pause_s)
-                pause_s = min(2 * pause_s, PAUSE_S_MAX)
+                self._sleep(self._problems.pause("database", FIRST_PAUSE_S, PAUSE_S_MAX))
                 continue
-            if not self._pauses_s:
-                self._attempts.reset_time_limit()
             self._problems.end("database", "it has reached its database again")
-            pause_s = FIRST_PAUSE_S
+            if not self._problems.has_pauses:
+                self._attempts.reset_time_limit()
+            if self._membership.is_settled and not self._assignment and not self._membership.assignment:
+                vitals.note_milestone("worked")  # other instances have all partitions
             if not is_busy:
                 self._news.wait(self._idle_s())
 
     def _idle_s(self) -> float:
-        idle_s = FIRST_PAUSE_S if self._pauses_s else STOP_POLL_S
-        if any(
-            partition.row.has_due_records and partition.paused_until_s < monotonic()
-            for partition in self._partitions.values()
-        ):
+        idle_s = FIRST_PAUSE_S if self._problems.has_pauses else STOP_POLL_S
+        if any(own.row.has_due_records and not self._is_paused(own) for own in self._partitions.values()):
             return min(idle_s, max(0, self._next_retry_s - monotonic()))
         return idle_s
 
@@ -208,7 +205,7 @@ class Runner:
         for partition in list(self._partitions.values()):
             if self._stop.is_set():
                 break
-            if monotonic() >= partition.paused_until_s and (work := self._work_of(partition)) is not None:
+            if (work := self._work_of(partition)) is not None and not self._is_paused(partition):
                 self._do(partition, work)
                 is_busy = True
         return is_busy
@@ -257,19 +254,20 @@ class Runner:
         if not may_pass:
             self._attempts.read("SELECT 1")  # otherwise each partition would wait for its own timeout
         # The first failure may only be that of a connection which has ended while it was idle.
-        is_usual = may_pass or f"{partition.name} write" not in self._pauses_s
+        is_usual = may_pass or f"{partition.name} write" not in self._problems
         text = f"the transactions of {partition.name} fail, and are retried"
         self._pause(partition, "write", text, error, is_usual=is_usual)
 
     def _pause(self, partition: Partition, activity: str, text: str, error: BaseException, *, is_usual: bool) -> None:
         subject = f"{partition.name} {activity}"
-        pause_s = self._pauses_s[subject] = min(2 * self._pauses_s.get(subject, FIRST_PAUSE_S / 2), PAUSE_S_MAX)
-        partition.paused_until_s = monotonic() + pause_s
         self._problems.note(subject, text, error, is_usual=is_usual)
+        self._problems.pause(subject, FIRST_PAUSE_S, PAUSE_S_MAX)
+
+    def _is_paused(self, partition: Partition) -> bool:
+        return any(self._problems.is_paused(f"{partition.name} {activity}") for activity in ("read", "write"))
 
     def _end_pause(self, partition: Partition, activity: str) -> None:
-        if self._pauses_s and self._pauses_s.pop(subject := f"{partition.name} {activity}", None) is not None:
-            self._problems.end(subject, f"{partition.name} continues")
+        self._problems.end(f"{partition.name} {activity}", f"{partition.name} continues")
 
     def _note_state(self, partition: Partition) -> None:
         row = partition.row
@@ -388,7 +386,6 @@ class Runner:
         partition = self._partitions.pop(key)
         self._membership.due_commits.pop(key, None)
         for subject in (partition.name, f"{partition.name} read", f"{partition.name} write"):
-            self._pauses_s.pop(subject, None)
             self._problems.end(subject)
 
     def _is_drained(self, ends: Mapping[str, Bounds], *, is_busy: bool) -> bool:
@@ -428,7 +425,7 @@ class Runner:
 
     def _read(self, topic: str) -> None:
         """Give the topic's partitions their pages once they have finished the last ones, and ask for the next."""
-        now_s = monotonic()
+        has_pauses = self._problems.has_pauses
         ready = {
             number: partition
             for (name, number), partition in self._partitions.items()
@@ -436,7 +433,7 @@ class Runner:
             and (name, number) in self._assignment
             and partition.row.stop_reason is None
             and not partition.is_full
-            and now_s >= partition.paused_until_s
+            and not (has_pauses and self._is_paused(partition))
         }
         idle_ms = 0
         if (read := self._reads.get(topic)) is not None:
@@ -463,6 +460,7 @@ class Runner:
             if partition.is_at_first_records:
                 self._tombstones.check(partition.row.topic, number, partition.cursor.position, result)
             partition.take(result)
+            vitals.note_milestone("worked")
             self._end_pause(partition, "read")
             self._note_state(partition)
             return
@@ -473,5 +471,5 @@ class Runner:
         partition.cursor = Cursor(partition.cursor.position)
         text = f"it can't read {partition.name}, and retries"
         self._pause(partition, "read", text, result, is_usual=not isinstance(result, Refused))
-        if self._pauses_s[f"{partition.name} read"] == PAUSE_S_MAX:
+        if self._problems.last_pause_s(f"{partition.name} read") == PAUSE_S_MAX:
             self._session.change_node()  # this node's link to the leader may be blocked

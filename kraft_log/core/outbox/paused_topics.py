@@ -6,11 +6,14 @@ each batch therefore has one topic, and a paused topic gets only a short try now
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
+
+from kraft_log.core.queues.handlers import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from kraft_log.core.problems import Problems
     from kraft_log.errors import KraftError
 
 FIRST_PAUSE_S: Final = 2.0
@@ -20,46 +23,44 @@ TRY_SHARE: Final = 0.1
 """The part of a long pause for which its try may last."""
 
 
-class _Pause(NamedTuple):
-    length_s: float
-    end_s: float
-    error: KraftError | None
-    """None if the topic has only been in a batch with others, which has failed."""
-
-
 class PausedTopics:
-    def __init__(self) -> None:
-        self._pauses: dict[str, _Pause] = {}
+    def __init__(self, problems: Problems) -> None:
+        self._problems = problems
+        self._topics: set[str] = set()
+        """Those that have failed, and those that have been in a failed batch with others."""
 
     def __bool__(self) -> bool:
-        return bool(self._pauses)
-
-    @property
-    def error(self) -> KraftError | None:
-        """The reason for one of the pauses."""
-        return next((pause.error for pause in self._pauses.values() if pause.error is not None), None)
+        return bool(self._topics)
 
     def suspect(self, topics: Iterable[str]) -> None:
         """Give each of these topics a short try at once."""
-        for topic in topics:
-            self._pauses.setdefault(topic, _Pause(0, 0, None))
+        self._topics.update(topics)
 
-    def pause(self, topic: str, error: KraftError, now_s: float) -> None:
-        former = self._pauses.get(topic)
-        length_s = min(max(FIRST_PAUSE_S, 2 * former.length_s if former else 0), PAUSE_S_MAX)
-        self._pauses[topic] = _Pause(length_s, now_s + length_s, error)
+    def pause(self, topic: str, error: KraftError) -> None:
+        self._topics.add(topic)
+        text = f"the outbox's rows for topic {escaped(topic)} wait, and are retried"
+        self._problems.note(_subject(topic), text, error)
+        self._problems.pause(_subject(topic), FIRST_PAUSE_S, PAUSE_S_MAX)
 
-    def resume(self, topic: str) -> bool:
-        """End the topic's pause, and return whether it had failed by itself."""
-        pause = self._pauses.pop(topic, None)
-        return pause is not None and pause.error is not None
+    def resume(self, topic: str) -> None:
+        """Note that a batch with this topic was written."""
+        if topic in self._topics:
+            self._topics.remove(topic)
+            self._problems.end(_subject(topic), f"the outbox's relay writes to topic {escaped(topic)} again")
 
-    def ready(self, waiting_topics: Sequence[str], now_s: float) -> list[str]:
+    def ready(self, waiting_topics: Sequence[str]) -> list[str]:
         """Return those of the topics with waiting rows that may have a batch now, and forget all others."""
-        self._pauses = {topic: self._pauses[topic] for topic in waiting_topics if topic in self._pauses}
-        return [topic for topic in waiting_topics if topic not in self._pauses or self._pauses[topic].end_s <= now_s]
+        for topic in self._topics.difference(waiting_topics):
+            self._topics.remove(topic)
+            self._problems.end(_subject(topic))
+        return [topic for topic in waiting_topics if not self._problems.is_paused(_subject(topic))]
 
     def try_s(self, topic: str) -> float | None:
         """Return for how long a batch of this topic may wait, or None if the topic is not paused."""
-        pause = self._pauses.get(topic)
-        return None if pause is None else max(TRY_S_MIN, TRY_SHARE * pause.length_s)
+        if topic not in self._topics:
+            return None
+        return max(TRY_S_MIN, TRY_SHARE * self._problems.last_pause_s(_subject(topic)))
+
+
+def _subject(topic: str) -> str:
+    return f"topic {topic}"

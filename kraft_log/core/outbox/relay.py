@@ -31,6 +31,7 @@ from kraft_log.core.outbox.paused_topics import PausedTopics
 from kraft_log.core.outbox.schema_versions import SchemaVersions
 from kraft_log.core.outbox.store import SETTINGS, Batch, Choice, Failure, Overview, SchemaReview, Store
 from kraft_log.core.outbox.tables import FIRST_SEQUENCE, REFUSALS_TABLE, TRIGGER
+from kraft_log.core.problems import Problems
 from kraft_log.core.protocol.error_codes import MIRROR_STATE, STALE_SEQUENCE, TOPIC_NOT_FOUND
 from kraft_log.core.queues.adoption import START, FirstJobs, is_denial
 from kraft_log.core.queues.finished_jobs import settings_for
@@ -64,8 +65,6 @@ REQUEST_S: Final = 10.0
 FIRST_PAUSE_S: Final = 0.1
 PAUSE_S_MAX: Final = 2.0
 STOP_POLL_S: Final = 0.1
-REMINDER_S: Final = 60.0
-"""How often a lasting problem is logged."""
 ERROR_LENGTH_MAX: Final = 1000
 TABLES_LOGGED_MAX: Final = 10
 
@@ -142,11 +141,12 @@ class Relay:
         """The batch that this relay has finished last, if no rows have followed it."""
         self._choices: deque[Choice] = deque()
         """The next claims, while they divide a refused batch to find the rows at fault, or avoid paused topics."""
-        self._paused = PausedTopics()
-        self._pause_logged_s = -math.inf
+        self._problems = Problems()
+        self._paused = PausedTopics(self._problems)
+        self._sequence = 0
+        """That of the last batch that any relay has claimed, as far as this one knows."""
         self._next_look_s = -math.inf
-        self._reminder_s = -math.inf
-        self._inspection_s = -math.inf
+        self._has_inspected = False
 
     def run(self) -> None:
         """Relay until `stop` is set."""
@@ -154,18 +154,17 @@ class Relay:
             self._run()
         finally:
             self._connection.close()
+            self._problems.end_all()
 
     def _run(self) -> None:
-        pause_s = FIRST_PAUSE_S
-        logged_s = -math.inf
         while self._next is not None or not self._stop.is_set():
             try:
+                former = self._sequence, self.written_count
                 progress = self._step()
                 self._connection.reset_time_limit()
-                if pause_s > FIRST_PAUSE_S:
-                    log.info("the outbox's relay continues")
-                    vitals.note_problem("relay", None)
-                    pause_s = FIRST_PAUSE_S
+                # Relays that all fail take turns at one batch, and each finds the others at work in between.
+                if progress in ("idle", "drained") or (self._sequence, self.written_count) != former:
+                    self._problems.end("relay", "the outbox's relay continues")
                 self._remind_of_failed_rows()
                 self._inspect()
                 if self._schemas.retry_refused():
@@ -178,17 +177,12 @@ class Relay:
                 if self._drains or isinstance(error, BlockingUseError):
                     raise
                 # The drivers' errors have no common base, and the application's rows must leave after any outage.
-                if monotonic() >= logged_s + REMINDER_S:
-                    logged_s = monotonic()
-                    log.error("the outbox's relay can't continue, and retries: %s", _text_of(error))  # noqa: TRY400 - an outage needs no traceback
-                if pause_s == PAUSE_S_MAX:
-                    vitals.note_problem("relay", f"it can't continue: {type(error).__name__}")
+                self._problems.note("relay", "the outbox's relay can't continue, and retries", error)
                 self._trusted_until_s = -math.inf
                 self._bell.reset()
-                _sleep(self._stop, pause_s)
-                pause_s = min(2 * pause_s, PAUSE_S_MAX)
-        if self._drains and (reason := self._paused.error) is not None:
-            raise reason
+                _sleep(self._stop, self._problems.pause("relay", FIRST_PAUSE_S, PAUSE_S_MAX))
+        if self._drains:
+            self._problems.raise_lasting(0)
 
     def _step(self) -> Progress:
         if (batch := self._next) is None:
@@ -201,6 +195,11 @@ class Relay:
     def _look(self) -> Progress:
         """Choose the next step by the tables, and take it or prepare it."""
         overview = self._store.look()
+        former_sequence = self._sequence
+        self._sequence = overview.sequence
+        vitals.note_milestone("started")
+        if overview.claim not in (None, self._claim) and 0 < former_sequence < overview.sequence:
+            vitals.note_milestone("worked")  # another relay keeps the batches coming, and may never leave one to this
         due_in_s = math.inf if overview.next_due_in_ms is None else overview.next_due_in_ms / 1000
         self._next_look_s = monotonic() + (min(self._look_s, due_in_s) if due_in_s > 0 else self._look_s)
         if overview.has_old_jobs:
@@ -233,11 +232,11 @@ class Relay:
         """Return which rows the next batch takes, or None if no row may leave now."""
         if not overview.has_waiting_rows and not overview.has_ended_delays:
             self._choices.clear()
-            self._paused.ready([], monotonic())
+            self._paused.ready([])
             return None
         if self._paused and not self._choices:
             topics = self._store.waiting_topics(ends_delays=overview.has_ended_delays)
-            self._choices.extend(map(Choice, self._paused.ready(topics, monotonic())))
+            self._choices.extend(map(Choice, self._paused.ready(topics)))
             if not self._choices and not overview.has_ended_delays:
                 return None
             if not self._choices:
@@ -368,8 +367,8 @@ class Relay:
         if batch.writer == self._adopted_writer:
             self._writer = batch.writer
         for topic in topics:
-            if self._paused.resume(topic):
-                log.info("the outbox's relay writes to topic %s again", escaped(topic))
+            self._paused.resume(topic)
+        vitals.note_milestone("worked")
         jobs: list[Mapping[str, object]] = [
             {
                 "id": row.id,
@@ -416,10 +415,7 @@ class Relay:
         if len(topics) > 1:
             self._paused.suspect(topics)
             return
-        self._paused.pause(topics[0], error, monotonic())
-        if monotonic() >= self._pause_logged_s + REMINDER_S:
-            self._pause_logged_s = monotonic()
-            log.error("the outbox's rows for topic %s wait, and are retried: %s", escaped(topics[0]), _text_of(error))
+        self._paused.pause(topics[0], error)
 
     # ---- refusals
 
@@ -479,16 +475,14 @@ class Relay:
             others = f" and {len(errors) - 1} more" if len(errors) > 1 else ""
             text = "the outbox holds back row %s%s for topic %s: %s. %s."
             log.error(text, first.id, others, escaped(first.topic), texts[first.number], _ADVICE)
-            self._reminder_s = monotonic() + REMINDER_S
+            self._problems.take_reminder("failed rows")
 
     # ---- reports
 
     def _inspect(self) -> None:
         """Log what is wrong with the set-up."""
-        if monotonic() < self._inspection_s:
+        if not self._problems.take_reminder("set-up"):
             return
-        is_first = self._inspection_s == -math.inf
-        self._inspection_s = monotonic() + REMINDER_S
         database = self._store.place.database
         if missing := missing_names(self._store):
             log.warning("the outbox's tables need an upgrade, because they lack %s. %s", ", ".join(missing), _UPGRADE)
@@ -496,16 +490,16 @@ class Relay:
         if denied := denied_names(self._store):
             log.warning("the relay's role may not use %s. %s", " and ".join(denied), _GRANT)
         self._schemas.has_refusals_table = REFUSALS_TABLE not in (*missing, *denied)
-        if is_first and (advice := database.locking_advice()):
+        if not self._has_inspected and (advice := database.locking_advice()):
             log.warning("%s %s", LOCKING_PROBLEM, advice)
+        self._has_inspected = True
         if unread := unread_tables(self._store):
             listed = ", ".join(f"{table.rows_count} in {escaped(table.name)}" for table in unread[:TABLES_LOGGED_MAX])
             log.warning("other outboxes have rows that no relay reads: %s. Run a relay for each table.", listed)
 
     def _remind_of_failed_rows(self) -> None:
-        if monotonic() < self._reminder_s:
+        if not self._problems.take_reminder("failed rows"):
             return
-        self._reminder_s = monotonic() + REMINDER_S
         if (oldest := next(self._store.select(Selection(("refused", "in_doubt"))), None)) is not None:
             log.warning("the outbox has failed rows, and the oldest is %s: %s. %s.", oldest.id, oldest.error, _ADVICE)
 
@@ -514,9 +508,3 @@ def _sleep(stop: Stop, seconds: float) -> None:
     end_s = monotonic() + seconds
     while not stop.is_set() and (left_s := end_s - monotonic()) > 0:
         time.sleep(min(left_s, STOP_POLL_S))
-
-
-def _text_of(error: Exception) -> str:
-    """Return the error's type and first line. SQLAlchemy's further lines have the statement."""
-    first_line = str(error).partition("\n")[0]
-    return escaped(f"{type(error).__name__}: {first_line}")

@@ -114,10 +114,12 @@ class JobLocks:
         start_jobs: Callable[[list[HeldJob]], None],
         on_failure: Callable[[BaseException], None],
         outlasts_outages: bool = False,
+        outlasts_refusal: Callable[[KraftError], bool] = lambda _: False,
     ) -> None:
         """`start_jobs` gets the jobs that have neither been started nor a verdict, in one thread at a time.
 
         With `outlasts_outages`, a lock is lost only when the cluster says so, however long no node has responded.
+        A refusal for which `outlasts_refusal` is true loses its locks, but is not passed to `on_failure`.
         """
         self.slot_freed = session.runtime.signal()
         """A signal that is set when the worker may have a free slot again."""
@@ -133,6 +135,7 @@ class JobLocks:
         self._start_jobs = start_jobs
         self._on_failure = on_failure
         self._outlasts_outages = outlasts_outages
+        self._outlasts_refusal = outlasts_refusal
         self._mutex = new_mutex()
         self._starting = new_mutex()
         self._jobs: dict[str, HeldJob] = {}
@@ -330,7 +333,7 @@ class JobLocks:
         if isinstance(error, KraftError) and is_from_node(error):
             self.answered_s = monotonic()
             self._session.change_node(error)
-        if is_final:
+        if is_final and not (isinstance(error, KraftError) and self._outlasts_refusal(error)):
             self._on_failure(error)
         # A node that has taken the request without answering may be waiting for a leader, so it gets extra time.
         extra_s = SLOW_ANSWER_S if getattr(error.__cause__, "is_sent", True) else 0.0

@@ -6,6 +6,7 @@ import threading
 import sqlalchemy as sa
 
 from kraft_log import Message
+from kraft_log.core import vitals
 from kraft_log.inbox import Inbox
 
 
@@ -85,3 +86,7 @@ def running(inbox):
     finally:
         stop.set()
         thread.join()
+
+
+def has_problem(words):
+    return any(words in problem.text for problem in list(vitals.problems.values()))

@@ -10,7 +10,7 @@ import sqlalchemy as sa
 from kraft_log.core import vitals
 from kraft_log.core.inbox import membership
 from kraft_log.core.requests.session import Session
-from tests.python.inbox.shops import Shop, note, running
+from tests.python.inbox.shops import Shop, has_problem, note, running
 from tests.waiting import wait_until
 
 
@@ -164,9 +164,7 @@ def test_a_running_instance_reports_a_consumer_and_keeps_its_partition(sqlite_sh
         wait_until(shop.notes)
         with shop.client.consume(shop.topic, group=shop.topic) as records:
             records.poll(0)
-            wait_until(
-                lambda: any("gives some partitions to the consumer" in text for text in vitals.problems.values())
-            )
+            wait_until(lambda: has_problem("gives some partitions to the consumer"))
             assert len(members(shop)) == 2
         wait_until(lambda: not vitals.problems)
 
@@ -208,7 +206,7 @@ def test_of_two_databases_that_join_together_the_one_with_the_lower_id_stays(sql
 
     monkeypatch.setattr(membership, "read_strangers", read_strangers)
     with running(shops[0].inbox()), running(shops[1].inbox()):
-        wait_until(lambda: any("waits outside" in text for text in vitals.problems.values()))
+        wait_until(lambda: has_problem("waits outside"))
         wait_until(lambda: [name.split("-")[1] for name in members(sqlite_shop)] == [min(asking_ids)])
         sqlite_shop.send("a1", partition=0)
         sqlite_shop.send("b1", partition=1)

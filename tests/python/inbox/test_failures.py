@@ -16,7 +16,7 @@ from kraft_log.core import vitals
 from kraft_log.core.databases import parameter_lists
 from kraft_log.core.inbox import attempts, verdicts
 from tests.python.harness.leaks import places_of
-from tests.python.inbox.shops import note, parked, running
+from tests.python.inbox.shops import has_problem, note, parked, running
 from tests.waiting import wait_until
 
 
@@ -358,7 +358,7 @@ def test_a_partition_stops_at_its_limit_of_parked_records_and_continues_by_itsel
         inbox.drain()
     assert (shop.notes(), list(inbox.status().stopped_partitions)) == ("", [f"{shop.topic}-0"])
     with running(inbox):
-        wait_until(lambda: any("has stopped" in text for text in vitals.problems.values()))
+        wait_until(lambda: has_problem("has stopped"))
         shop.bad = set()
         inbox.retry("failed")
         wait_until(lambda: len(shop.notes().split()) == 6)

@@ -7,10 +7,10 @@ import pytest
 import sqlalchemy as sa
 from sqlalchemy import orm
 
-from kraft_log.core import vitals
-from kraft_log.core.inbox import attempts, problems, verdicts
+from kraft_log.core import problems, vitals
+from kraft_log.core.inbox import attempts, verdicts
 from kraft_log.inbox import Inbox
-from tests.python.inbox.shops import note, parked, running
+from tests.python.inbox.shops import has_problem, note, parked, running
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.regression
@@ -86,7 +86,7 @@ def test_a_locked_row_holds_up_only_its_key(shop, monkeypatch):
 
 def test_a_crash_of_the_database_parks_nothing_and_shows_while_it_lasts(shop, postgres_server, monkeypatch, caplog):
     """abpframework/abp#23563 asks what happens when the database is down, and every event fails."""
-    monkeypatch.setattr(problems, "LASTING_S", 0.1)
+    monkeypatch.setattr(problems, "QUIET_S", 0.1)
 
     def handle(tx, event):
         shop.runs.append(event)
@@ -99,7 +99,7 @@ def test_a_crash_of_the_database_parks_nothing_and_shows_while_it_lasts(shop, po
     shop.query("CHECKPOINT")
     with running(inbox):
         try:
-            wait_until(lambda: any("database" in text for text in vitals.problems.values()))
+            wait_until(lambda: has_problem("database"))
         finally:
             postgres_server.start()
         shop.engine.dispose()

@@ -179,7 +179,7 @@ def test_a_backup_from_before_the_first_batch_repeats_no_row(engine, outbox, kra
     if name == "drawn again":
         with engine.begin() as tx:
             tx.exec_driver_sql("DELETE FROM kraft_outbox_relay")
-        outbox.retry("refused")
+        outbox.relay(drain=True)
     (row_id,) = send(engine, outbox, topic, "once")
     restore = back_up(engine)
     outbox.relay(drain=True)

@@ -143,7 +143,7 @@ def test_mistakes_are_refused_before_any_insert(sqlite_engine):
             "needs schema": lambda: outbox.send(tx, "orders", 1, schema_version=2),
             "no deduplication_id": lambda: task.using(deduplication_id="once").using(outbox=tx),
             "only key and headers": task.using(outbox=tx).message,
-            "or a list of ids": lambda: outbox.drop("all"),
+            "or a list of ids": lambda: outbox.drop("everything"),
             "needs an Engine": lambda: Outbox("sqlite://"),
         }
         for message, mistake in mistakes.items():
