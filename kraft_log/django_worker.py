@@ -28,16 +28,9 @@ from django.utils.module_loading import autodiscover_modules
 from kraft_log._django_jobs import call_as_request
 from kraft_log._django_modules import application_modules, declares_tasks
 from kraft_log._hidden_locals import hide_locals
+from kraft_log.core.logs import enable_log, escape_traceback, escaped, log
 from kraft_log.core.protocol.full_disks import spares_delivery
-from kraft_log.core.queues.handlers import (
-    deciding_error,
-    enable_log,
-    escape_traceback,
-    escaped,
-    job_name,
-    log,
-    signature_of,
-)
+from kraft_log.core.queues.handlers import deciding_error, job_name, signature_of
 from kraft_log.core.tasks.task_calls import bind_arguments, call_task, resolve_call
 from kraft_log.core.tasks.task_loop import until_cancelled
 from kraft_log.django_tasks import KraftBackend, TaskCall, configured_imports, declared_task

@@ -43,7 +43,7 @@ from kraft_log.core.inbox.series import Work
 from kraft_log.core.inbox.store import Store
 from kraft_log.core.inbox.tables import POSITIONS, TABLES
 from kraft_log.core.inbox.verdicts import RetryRules
-from kraft_log.core.queues.handlers import enable_log
+from kraft_log.core.logs import enable_log
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.core.tracing import unsampled

@@ -36,13 +36,13 @@ from kraft_log.core.databases.database import Access, Joined, Link, in_thread
 from kraft_log.core.databases.dialects import check_dialect
 from kraft_log.core.databases.own_connection import OwnConnection, call_apart
 from kraft_log.core.databases.selection import check_limit, selection_of, summary_of, time_of
+from kraft_log.core.logs import enable_log
 from kraft_log.core.outbox.eager_jobs import eager_status
 from kraft_log.core.outbox.inspection import missing_names, unread_tables
 from kraft_log.core.outbox.relay import Relay
 from kraft_log.core.outbox.rows import NewRow, Schema, row_id_of
 from kraft_log.core.outbox.store import Fate, Found, Store
 from kraft_log.core.outbox.tables import TABLES
-from kraft_log.core.queues.handlers import enable_log
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.core.tracing import unsampled

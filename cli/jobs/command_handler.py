@@ -18,7 +18,8 @@ from cli.jobs.guarded_processes import GuardedProcess, exit_text
 from cli.jobs.worker_pool import WorkerPool
 from cli.records.outputs.record_format import json_headers
 from cli.terminal.rendering import json_text
-from kraft_log.core.queues.handlers import ACCEPT, GIVE_BACK, JobOutcome, fate_after_failure, job_name, log
+from kraft_log.core.logs import log
+from kraft_log.core.queues.handlers import ACCEPT, GIVE_BACK, JobOutcome, fate_after_failure, job_name
 from kraft_log.core.queues.worker import WATCH_S
 from kraft_log.errors import DELAY_S_MAX
 from kraft_log.records import Job

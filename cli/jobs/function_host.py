@@ -46,6 +46,7 @@ from kraft_log.core.hosting.messages import (
     read_messages,
 )
 from kraft_log.core.hosting.process import handle_signals, run_host, set_up_log
+from kraft_log.core.logs import jobs_log, log
 from kraft_log.core.queues.delivery_log import application_prints_json, delivery_line, log_delivery
 from kraft_log.core.queues.handlers import (
     JobOutcome,
@@ -53,8 +54,6 @@ from kraft_log.core.queues.handlers import (
     call_function,
     check_function,
     job_name,
-    jobs_log,
-    log,
     signature_of,
 )
 from kraft_log.core.queues.job_scope import JobScope, flush_reports, is_observed, open_scope

@@ -40,14 +40,8 @@ from kraft_log.core.hosting.messages import (
     read_messages,
 )
 from kraft_log.core.hosting.process import host_command
-from kraft_log.core.queues.handlers import (
-    GIVE_BACK,
-    JobOutcome,
-    UnusableHandlerError,
-    fate_after_failure,
-    job_name,
-    log,
-)
+from kraft_log.core.logs import log
+from kraft_log.core.queues.handlers import GIVE_BACK, JobOutcome, UnusableHandlerError, fate_after_failure, job_name
 from kraft_log.core.queues.worker import WATCH_S
 from kraft_log.records import Job
 from runtime.background.backoff import Backoff

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from cli.jobs import job_processes
 from cli.jobs.job_processes import RUN_ID_VARIABLE, CommandRun, end_runs
-from kraft_log.core.queues.handlers import log
+from kraft_log.core.logs import log
 from runtime.system.processes import wait_for_exit
 
 SHELL: Final = "/bin/sh"

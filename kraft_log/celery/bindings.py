@@ -12,8 +12,8 @@ from kombu.transport.virtual.exchange import TopicExchange
 
 from kraft_log._clock import monotonic
 from kraft_log.celery.application import RETRY_FOR_SPACE_S, Application, may_be_worker, start_thread, warn_once
+from kraft_log.core.logs import log
 from kraft_log.core.protocol.full_disks import lacks_space
-from kraft_log.core.queues.handlers import log
 from kraft_log.errors import KraftError, Refused, Unavailable
 
 CACHE_S: Final = 1.0

@@ -24,8 +24,9 @@ from kraft_log.celery.private_parts import check_channel
 from kraft_log.celery.private_queues import Mailbox, PrivateQueues, has_only_mailboxes
 from kraft_log.celery.settings import Settings
 from kraft_log.celery.share_group import Enlistment
+from kraft_log.core.logs import log
 from kraft_log.core.protocol.error_codes import TOPIC_NOT_FOUND
-from kraft_log.core.queues.handlers import ACCEPT, GIVE_BACK, JobOutcome, log
+from kraft_log.core.queues.handlers import ACCEPT, GIVE_BACK, JobOutcome
 from kraft_log.core.queues.job_locks import JOBS_MAX, LAST_VERDICTS_S
 from kraft_log.errors import OutcomeUnknown, Refused, Unavailable
 from kraft_log.records import Message

@@ -10,7 +10,8 @@ from kombu.utils.compat import detect_environment
 from kraft_log._clock import monotonic
 from kraft_log.celery import share_group
 from kraft_log.celery.application import Application, start_thread
-from kraft_log.core.queues.handlers import GIVE_BACK, JobOutcome, log
+from kraft_log.core.logs import log
+from kraft_log.core.queues.handlers import GIVE_BACK, JobOutcome
 from kraft_log.core.queues.job_locks import JOBS_MAX, HeldJob, JobLocks
 from kraft_log.core.queues.prefetch import Prefetch
 from kraft_log.core.queues.worker import Worker, WorkOrder

@@ -19,8 +19,8 @@ from kraft_log._clock import monotonic
 from kraft_log._mutex import new_mutex
 from kraft_log.celery.application import Application, Envelope, start_thread
 from kraft_log.celery.bindings import Binding
+from kraft_log.core.logs import log
 from kraft_log.core.protocol.error_codes import OFFSET_OUT_OF_RANGE
-from kraft_log.core.queues.handlers import log
 from kraft_log.core.queues.refusal_wait import RefusalWait
 from kraft_log.errors import KraftError, Refused
 from kraft_log.records import Message

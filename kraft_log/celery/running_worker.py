@@ -18,7 +18,7 @@ from kraft_log.celery.application import start_thread
 from kraft_log.celery.channel import Channel
 from kraft_log.celery.feed import Pool
 from kraft_log.celery.private_parts import PROMPT_VERDICTS, SHARED_BURSTS, START_CHECK, is_available
-from kraft_log.core.queues.handlers import log
+from kraft_log.core.logs import log
 from kraft_log.core.queues.worker import WATCH_S
 from kraft_log.records import Job
 

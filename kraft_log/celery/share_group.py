@@ -9,9 +9,9 @@ from typing import Final
 from kraft_log._clock import monotonic
 from kraft_log.celery.application import TASK_TOPIC_SETTINGS, Application, start_thread, warn_once
 from kraft_log.client import Client
+from kraft_log.core.logs import log
 from kraft_log.core.queues.adoption import ENLISTED_S, NOT_KEPT, RETRY_S, enlist, is_denial, warn_of_adoption
 from kraft_log.core.queues.finished_jobs import set_up_topic, settings_for
-from kraft_log.core.queues.handlers import log
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.errors import KraftError, Refused
 

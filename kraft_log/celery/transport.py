@@ -19,7 +19,7 @@ from kraft_log.celery.application import may_be_worker
 from kraft_log.celery.channel import Channel, ClusterUnavailableError, ProcessState
 from kraft_log.celery.running_worker import pool_of, running_workers
 from kraft_log.celery.settings import DEFAULT_PORT, read_settings
-from kraft_log.core.queues.handlers import enable_log
+from kraft_log.core.logs import enable_log
 from kraft_log.core.queues.worker import WATCH_S
 from kraft_log.core.release import VERSION
 from kraft_log.core.runtimes.blocking_runtime import ThreadSignal, run

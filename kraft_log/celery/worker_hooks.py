@@ -14,8 +14,8 @@ from kraft_log.celery.channel import Channel, ClusterUnavailableError
 from kraft_log.celery.private_parts import HIDDEN_URL, MINGLE, is_available
 from kraft_log.celery.running_worker import RunningWorker, running_workers
 from kraft_log.celery.settings import LOGIN_ADVICE
+from kraft_log.core.logs import log
 from kraft_log.core.protocol.full_disks import lacks_space
-from kraft_log.core.queues.handlers import log
 from kraft_log.core.queues.refusal_wait import RefusalWait
 
 

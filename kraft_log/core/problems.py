@@ -13,7 +13,7 @@ from typing import Final
 from kraft_log._clock import monotonic
 from kraft_log._hidden_locals import hide_locals
 from kraft_log.core import vitals
-from kraft_log.core.queues.handlers import escaped, log
+from kraft_log.core.logs import escaped, log
 
 QUIET_S: Final = 5.0
 """For how long a usual problem stays out of the log, because a failover may end it."""

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from itertools import product
 
 from api.http.access.rights import client_rights
-from api.http.access.ways_without_login import WaysWithoutLogin, ways_without_login
+from api.http.cluster.ways_without_login import WaysWithoutLogin, ways_without_login
 from api.http.routing.consequences import Consequence, clients_stop, protection_ends
 from api.http.routing.context import Context
 from broker.access.identity import ANONYMOUS

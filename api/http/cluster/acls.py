@@ -15,8 +15,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from api.http.access.rights import client_rights
-from api.http.access.ways_without_login import ways_without_login
 from api.http.cluster.acl_consequences import of_added_acls, of_removed_acls
+from api.http.cluster.ways_without_login import ways_without_login
 from api.http.protocol.answers import Answer, Listing
 from api.http.protocol.errors import bad_request, lockout_as_conflict
 from api.http.protocol.long_lists import ListReply

@@ -16,8 +16,8 @@ from typing import Any, Final
 import msgspec
 
 from kraft_log.core.hosting.messages import HostOptions, Unusable, frame_of
+from kraft_log.core.logs import enable_log, jobs_log, log
 from kraft_log.core.queues.delivery_log import JsonFormatter
-from kraft_log.core.queues.handlers import enable_log, jobs_log, log
 
 STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 

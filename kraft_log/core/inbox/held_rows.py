@@ -6,8 +6,8 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from kraft_log._clock import monotonic
+from kraft_log.core.logs import log
 from kraft_log.core.outbox.repeats import Repeat
-from kraft_log.core.queues.handlers import log
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -19,8 +19,8 @@ from kraft_log.core import vitals
 from kraft_log.core.consuming.instance import SESSION_TIMEOUT_S_MIN, Instance, Reading
 from kraft_log.core.consuming.member import CONFIRMED_S, HEARTBEAT_S, LEAVE_S
 from kraft_log.core.inbox.group_reads import name_prefix, read_commits, read_strangers
+from kraft_log.core.logs import escaped
 from kraft_log.core.protocol.error_codes import INSTANCE_NOT_FOUND, NOT_ASSIGNED, TOPIC_NOT_FOUND
-from kraft_log.core.queues.handlers import escaped
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.errors import KraftError, Refused
 

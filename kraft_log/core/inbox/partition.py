@@ -33,9 +33,9 @@ from kraft_log.core.inbox.verdicts import (
     report_after_commit,
     verdict_of,
 )
+from kraft_log.core.logs import log
 from kraft_log.core.outbox.repeats import present_repeat
 from kraft_log.core.problems import first_line
-from kraft_log.core.queues.handlers import log
 from kraft_log.errors import KraftError
 
 if TYPE_CHECKING:

@@ -24,8 +24,8 @@ from kraft_log.core.inbox.series import cause_of
 from kraft_log.core.inbox.store import Drain, MissingTablesError, MovedError, PositionRow, Store, new_stamp
 from kraft_log.core.inbox.tombstones import TombstoneCheck
 from kraft_log.core.inbox.troubles import Troubles
+from kraft_log.core.logs import log
 from kraft_log.core.problems import Problems
-from kraft_log.core.queues.handlers import log
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.errors import KraftError, Refused
 

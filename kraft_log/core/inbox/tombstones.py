@@ -6,7 +6,7 @@ import contextlib
 import time
 from typing import TYPE_CHECKING, Final
 
-from kraft_log.core.queues.handlers import log
+from kraft_log.core.logs import log
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.errors import KraftError

@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kraft_log.core.inbox.held_rows import place_of
 from kraft_log.core.inbox.series import scope_of
 from kraft_log.core.inbox.store import Verdict
+from kraft_log.core.logs import log
 from kraft_log.core.problems import first_line
 from kraft_log.core.queues.failure_kinds import kind_of_error
 from kraft_log.core.queues.failure_texts import stored_reason
-from kraft_log.core.queues.handlers import REASON_LENGTH_MAX, deciding_error, log
+from kraft_log.core.queues.handlers import REASON_LENGTH_MAX, deciding_error
 from kraft_log.errors import Reject, Retry
 
 if TYPE_CHECKING:

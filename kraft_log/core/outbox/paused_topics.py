@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kraft_log.core.queues.handlers import escaped
+from kraft_log.core.logs import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

@@ -25,6 +25,7 @@ from kraft_log.core import vitals
 from kraft_log.core.databases.database import BlockingUseError
 from kraft_log.core.databases.own_connection import OwnConnection
 from kraft_log.core.databases.selection import Selection
+from kraft_log.core.logs import escaped
 from kraft_log.core.outbox.bell import Bell
 from kraft_log.core.outbox.inspection import KEEPALIVE_MS, LOCKING_PROBLEM, denied_names, missing_names, unread_tables
 from kraft_log.core.outbox.paused_topics import PausedTopics
@@ -35,7 +36,6 @@ from kraft_log.core.problems import Problems
 from kraft_log.core.protocol.error_codes import MIRROR_STATE, STALE_SEQUENCE, TOPIC_NOT_FOUND
 from kraft_log.core.queues.adoption import START, FirstJobs, is_denial
 from kraft_log.core.queues.finished_jobs import settings_for
-from kraft_log.core.queues.handlers import escaped
 from kraft_log.core.queues.ref_texts import written_ref
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.blocking_runtime import run

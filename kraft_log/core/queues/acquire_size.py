@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from kraft_log.core.links.sizes import TARGET_S, TransferSize
-from kraft_log.core.queues.handlers import log
+from kraft_log.core.logs import log
 from kraft_log.core.runtimes.transfer import amount_and_rate
 
 if TYPE_CHECKING:

@@ -7,7 +7,8 @@ import logging
 import sys
 from typing import Final
 
-from kraft_log.core.queues.handlers import escaped, job_name, jobs_log
+from kraft_log.core.logs import escaped, jobs_log
+from kraft_log.core.queues.handlers import job_name
 from kraft_log.core.queues.task_labels import FIELD_LENGTH_MAX, task_and_id
 from kraft_log.records import Job
 

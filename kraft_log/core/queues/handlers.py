@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import inspect
-import logging
 import sys
 from contextvars import copy_context
 from traceback import format_exception
@@ -18,6 +17,7 @@ from msgspec import Struct
 
 from kraft_log._durations import in_seconds
 from kraft_log._hidden_locals import hide_locals
+from kraft_log.core.logs import enable_log, escaped, log
 from kraft_log.core.protocol.full_disks import spares_delivery
 from kraft_log.core.queues.job_scope import JobScope, open_scope, present_scope
 from kraft_log.errors import Reject, Retry
@@ -33,10 +33,6 @@ if TYPE_CHECKING:
 REASON_LENGTH_MAX: Final = 2**16
 """The length of a reason until the worker has masked the secrets in it. The worker then shortens it much further."""
 FULL_DISK_SNOOZE_MS: Final = 10_000
-
-log: Final = logging.getLogger("kraft_log")
-jobs_log: Final = logging.getLogger("kraft_log.jobs")
-"""The logger of `delivery_log.py`."""
 
 
 class JobOutcome(Struct, frozen=True, array_like=True):
@@ -261,36 +257,6 @@ def _traceback_of(error: BaseException) -> str | None:
         frames = error.__traceback__ and error.__traceback__.tb_next  # the first frame is the worker's own call
         return "".join(format_exception(type(error), error, frames)).encode(errors="replace").decode()
     return None
-
-
-def enable_log() -> None:
-    """Enable the worker's logger again, because by default `dictConfig` disables each logger that it does not name.
-
-    An application that wants less of this log names the logger, and gives it a level.
-    """
-    log.disabled = jobs_log.disabled = False
-
-
-def escaped(text: str) -> str:
-    r"""Return text that may come from a record, with escapes such as `\x1b` for its unprintable characters."""
-    return "".join(
-        character if character.isprintable() else character.encode("unicode_escape").decode() for character in text
-    )
-
-
-def escape_traceback(entry: logging.LogRecord) -> bool:
-    """Escape the traceback of a log entry for all handlers, because an exception often quotes the job's record.
-
-    This is a filter for a logger. Formatters print `exc_text` if it is set, so other tracebacks keep their format.
-    """
-    if entry.exc_info:
-        lines = logging.Formatter().formatException(entry.exc_info).expandtabs().split("\n")
-        if not all(map(str.isprintable, lines)):
-            entry.exc_text = "\n".join(map(escaped, lines))
-    return True
-
-
-log.addFilter(escape_traceback)
 
 
 def job_name(job: Job) -> str:

@@ -21,9 +21,10 @@ from msgspec import Struct
 
 from kraft_log._clock import monotonic
 from kraft_log._mutex import new_mutex
+from kraft_log.core.logs import log
 from kraft_log.core.protocol.error_codes import RETRIABLE
 from kraft_log.core.protocol.foreign_answers import is_from_node
-from kraft_log.core.queues.handlers import ACCEPT, JobOutcome, job_name, log
+from kraft_log.core.queues.handlers import ACCEPT, JobOutcome, job_name
 from kraft_log.core.queues.refusal_wait import RefusalWait
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.runtime import Background

@@ -6,7 +6,7 @@ import math
 from typing import TYPE_CHECKING, Final
 
 from kraft_log._clock import monotonic
-from kraft_log.core.queues.handlers import log
+from kraft_log.core.logs import log
 
 if TYPE_CHECKING:
     from kraft_log.core.access.passwords import Password

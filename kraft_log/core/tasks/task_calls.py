@@ -9,7 +9,8 @@ from typing import Any, Final, TypeVar
 
 from msgspec import Struct
 
-from kraft_log.core.queues.handlers import escaped, job_name, log
+from kraft_log.core.logs import escaped, log
+from kraft_log.core.queues.handlers import job_name
 from kraft_log.errors import Reject, Retry, Unavailable
 from kraft_log.records import Job
 

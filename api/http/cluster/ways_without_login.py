@@ -1,4 +1,4 @@
-"""Says where a client gets in without a login, for the warnings about ACLs. `login.py` has the rule for HTTP itself.
+"""Says where a client gets in without a login, for the warnings about ACLs. `access/login.py` has the rule for HTTP.
 
 A node knows only its own listeners. Of the other nodes, it knows whether their settings differ.
 """
