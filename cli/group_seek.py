@@ -96,6 +96,8 @@ def seek(
     records from there on become jobs again, and CLEARED-DEAD counts the dead letters that this replaces.
     A script needs -y to skip unfinished jobs, because retention can then delete them.
 
+    A seek does not move an inbox, which keeps its positions in its database. Use kraft inbox resume for that.
+
     If the group does not exist, a seek with -t creates it as a consumer group, which the workers of a queue can't use.
     Add --queue to create a share group instead, whose workers then start at these offsets.
     """  # noqa: D301 - click's mark for "keep these lines"

@@ -92,12 +92,14 @@ def first_error(result: ChangeResult) -> ErrorCode:
 class GroupOffsets:
     """One group's offsets by topic and partition."""
 
-    __slots__ = ("_by_topic", "_checked_counts", "memory_bytes")
+    __slots__ = ("_by_topic", "_checked_counts", "memory_bytes", "metadata_length")
 
     def __init__(self) -> None:
         self._by_topic: dict[str, dict[int, CommittedOffset]] = {}
         self._checked_counts: dict[str, int] = {}
         self.memory_bytes = 0
+        self.metadata_length = 0
+        """The length of all commits' metadata together. Most groups have none, so that nothing needs to be read."""
 
     def __len__(self) -> int:
         return sum(map(len, self._by_topic.values()))
@@ -129,9 +131,13 @@ class GroupOffsets:
             self.memory_bytes += OFFSETS_TOPIC_BYTES + len(topic)
         partitions = self._by_topic[topic]
         if index not in partitions:
-            self.memory_bytes += OFFSET_BYTES + len(committed.metadata)
+            length = len(committed.metadata)
+            self.memory_bytes += OFFSET_BYTES + length
+            self.metadata_length += length
         elif committed.metadata != partitions[index].metadata:
-            self.memory_bytes += len(committed.metadata) - len(partitions[index].metadata)
+            growth = len(committed.metadata) - len(partitions[index].metadata)
+            self.memory_bytes += growth
+            self.metadata_length += growth
         partitions[index] = committed
         if committed.checked_count > self._checked_counts[topic]:  # noqa: PLR1730 - each commit would pay for a call
             self._checked_counts[topic] = committed.checked_count
@@ -141,6 +147,7 @@ class GroupOffsets:
         partitions = self._by_topic.get(partition.topic)
         if partitions is not None and (former := partitions.pop(partition.partition, None)) is not None:
             self.memory_bytes -= OFFSET_BYTES + len(former.metadata)
+            self.metadata_length -= len(former.metadata)
             if not partitions:
                 self.memory_bytes -= OFFSETS_TOPIC_BYTES + len(partition.topic)
                 del self._by_topic[partition.topic]

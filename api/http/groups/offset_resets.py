@@ -41,6 +41,7 @@ from api.http.protocol.group_errors import (
 )
 from api.http.protocol.long_lists import ListReply, list_reply
 from api.http.routing.consequences import (
+    CommitReplacement,
     Consequence,
     Proposal,
     ProposedRequest,
@@ -186,6 +187,8 @@ async def reset_consequences(
         jobs = counted(cancelled_count, "cancelled job")
         sentence = f"This runs up to {jobs}, because the queue has forgotten its oldest cancels."
         yield confirmed(protection_ends(sentence, cancelled_jobs=cancelled_count))
+    if not is_share and not is_queue and wanted.offsets != []:
+        yield CommitReplacement(proposed.parameters["group"])
     if wanted.to != "earliest":
         seeking = _seeking(proposed, wanted, [row for row in rows if row.skipped_count != 0])
         yield Skipping(seeking.group_id, seeking.partitions, seeking.new_offset, creates_queue=is_share)

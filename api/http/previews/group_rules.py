@@ -23,12 +23,14 @@ from api.http.previews.usage import (
 )
 from api.http.protocol.errors import ApiError
 from api.http.routing.consequences import (
+    CommitReplacement,
     Consequence,
     GroupDeletion,
     Replaying,
     Seeking,
     Skipping,
     caused_by,
+    clients_stop,
     confirmed,
     loss_later,
     loss_now,
@@ -92,10 +94,14 @@ def _of_consumer_group(group: ReadingGroup, only: Container[tuple[str, int]] | N
         unread = counted(unread_count, "unread record")
     offsets_count = sum(name in visible and index in group.offsets.get(name, ()) for name, index in lags)
     where = counted(offsets_count, "partition") if only is None else f"{offsets_count:,} of these partitions"
+    outlook = "Without its offsets, its consumers will skip records or read them again."
+    if group.is_inbox:
+        outlook = (
+            "It belongs to an inbox, whose positions and parked records stay in its database. Until its next commit, "
+            "the inbox can't notice a restore of that database."
+        )
     return loss_now(
-        f"Group {group.group_id} has offsets in {where}, and {unread}. Without its offsets, its consumers will "
-        "skip records or read them again.",
-        unread_records=unread_count,
+        f"Group {group.group_id} has offsets in {where}, and {unread}. {outlook}", unread_records=unread_count
     )
 
 
@@ -130,6 +136,29 @@ def _of_queue(usage: Usage, queue: ReadingQueue, topics: Sequence[Topic]) -> Ite
     else:
         sentence += " Without the queue, retention can delete the unfinished jobs at once."
         yield confirmed(loss_now(sentence, unfinished_jobs=lag))
+
+
+async def judge_commit_replacements(node: Node, proposals: Sequence[CommitReplacement]) -> AsyncIterator[Consequence]:
+    """Yield what a seek does to the groups that belong to an inbox."""
+    proposals = [proposal for proposal in proposals if may_describe_group(proposal.group_id)]
+    usage = await read_usage(node, group_ids=(proposal.group_id for proposal in proposals))
+    usage.check_size(proposals)
+    pace = Pace()
+    for proposal in proposals:
+        name = proposal.group_id
+        sentences = []
+        if not usage.knows(name):
+            sentences.append(f"Could not check whether group {name} belongs to an inbox, because {_why_unknown(usage)}.")
+        elif name in usage.groups and usage.groups[name].is_inbox:
+            sentences.append(
+                f"Group {name} belongs to an inbox, which a seek does not move: use `kraft inbox resume` or "
+                "`kraft inbox reset` instead. After a seek forwards, its partitions stop until "
+                "`kraft inbox resume --at group` or `--at stored`. After any seek, the inbox can't notice a restore of "
+                "its database until its next commit."
+            )
+        for consequence in caused_by([proposal], map(clients_stop, sentences)):
+            yield consequence
+        await pace.pause_if_due()
 
 
 async def judge_skips(node: Node, proposals: Sequence[Skipping]) -> AsyncIterator[Consequence]:

@@ -33,6 +33,7 @@ _RULES: Final[Mapping[type[Proposal], Callable[[Node, Sequence[Any]], AsyncItera
     declared.Trimming: record_rules.judge_trims,
     declared.Skipping: group_rules.judge_skips,
     declared.Replaying: group_rules.judge_replays,
+    declared.CommitReplacement: group_rules.judge_commit_replacements,
     declared.GroupDeletion: group_rules.judge_group_deletions,
     declared.BrokerRemoval: cluster_rules.judge_broker_removals,
 }

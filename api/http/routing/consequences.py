@@ -112,6 +112,13 @@ class GroupDeletion(Proposal):
 
 
 @dataclass(frozen=True)
+class CommitReplacement(Proposal):
+    """A seek replaces a consumer group's commits, with their metadata."""
+
+    group_id: str
+
+
+@dataclass(frozen=True)
 class Seeking(Proposal):
     """A group moves."""
 

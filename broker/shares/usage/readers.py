@@ -11,6 +11,7 @@ from uuid import UUID
 from msgspec import Struct
 
 from broker.calls.messages import BrokerCall
+from broker.groups.lag.inboxes import mark_of
 from broker.groups.offsets import PartitionLags
 from broker.groups.share.settings import Presets
 from broker.shares.context import ShareContext
@@ -76,7 +77,8 @@ class ReadingGroup(Struct, frozen=True):
     offsets: dict[str, dict[int, int]]
     """The committed offsets by topic and partition, for the same topics as in `ReadingQueue`."""
     lags: PartitionLags = []
-    """Only if the group itself was asked for."""
+    """This and `is_inbox` are set only if the group itself was asked for."""
+    is_inbox: bool = False
 
 
 class Readers(Struct, frozen=True):
@@ -123,11 +125,11 @@ async def list_readers(
     if sum(sizes) > PARTITIONS_MAX:
         raise RefusedError(ErrorCode.MESSAGE_TOO_LARGE, f"these groups have more than {PARTITIONS_MAX:,} partitions")
     lags = await context.groups.measure_lags(named)
-    groups += await pace.collect(
-        ReadingGroup(group.group_id, _offsets(group, group.offsets.by_topic), lags[group.group_id])
-        for group in named
-        if lags[group.group_id]
-    )
+    for group in named:
+        if lags[group.group_id]:
+            offsets = _offsets(group, group.offsets.by_topic)
+            groups.append(ReadingGroup(group.group_id, offsets, lags[group.group_id], await _is_inbox(group, pace)))
+        await pace.pause_if_due()
     views = await _inspect(coordinator(), queues) if queues else []
     described = (_describe(context, call, queue, own) for (_, queue), own in zip(queues, views, strict=True))
     return Readers([shard.replica.partition for shard in shards], await pace.collect(described), groups)
@@ -139,6 +141,11 @@ def _offsets(group: "Group", topics: "Container[str]") -> dict[str, dict[int, in
         for name, of_topic in group.offsets.by_topic.items()
         if name in topics
     }
+
+
+async def _is_inbox(group: "Group", pace: Pace) -> bool:
+    commits = [commit for _, commit in group.offsets] if group.offsets.metadata_length else []
+    return any(await pace.collect(mark_of(commit) is not None for commit in commits))
 
 
 async def _inspect(
