@@ -148,6 +148,14 @@ def list_groups(*, state: str | None, kinds: tuple[str, ...]) -> None:
 
 # -- describe ---------------------------------------------------------------------------------------------------------
 
+
+def _stop_text(row: ConsumerLagData) -> str | None:
+    inbox = row.get("inbox")
+    if inbox is None or inbox["stop"] is None:
+        return None
+    return inbox["stop"] if inbox["stopped_age_ms"] is None else f"{inbox['stop']} ({age(inbox['stopped_age_ms'])})"
+
+
 _OFFSET_COLUMNS: Final[Columns[ConsumerLagData]] = (
     Column("GROUP", lambda row: row["consumer_group_id"]),
     Column("TOPIC", lambda row: row["topic_name"]),
@@ -155,6 +163,10 @@ _OFFSET_COLUMNS: Final[Columns[ConsumerLagData]] = (
     Column("CURRENT-OFFSET", lambda row: row["current_offset"]),
     Column("LOG-END-OFFSET", lambda row: row["log_end_offset"]),
     Column("LAG", lambda row: f">={row['lag']}" if row["lag"] and row.get("is_lower_bound") else row["lag"]),
+    Column("PARKED", lambda row: row["inbox"]["parked_count"] if "inbox" in row else None),
+    Column("FAILED", lambda row: row["inbox"]["failed_count"] if "inbox" in row else None),
+    Column("PARKED-FOR", lambda row: age(row["inbox"]["parked_age_ms"]) if "inbox" in row else None),
+    Column("STOPPED", _stop_text),
     Column("OLDEST", lambda row: at_least(age(row["oldest_age_ms"]), is_lower_bound=row["is_lower_bound"])),
     Column("STALLED", lambda row: at_least(age(row["stalled_ms"]), is_lower_bound=row["is_lower_bound"])),
     Column("CONSUMER-ID", lambda row: row["consumer_id"], spare=1),
@@ -162,7 +174,10 @@ _OFFSET_COLUMNS: Final[Columns[ConsumerLagData]] = (
     Column("CLIENT-ID", lambda row: row["client_id"], spare=1),
     Column("INSTANCE-ID", lambda row: row["instance_id"], wide=True),
 )
-_KAFKA_OFFSET_COLUMNS: Final = [column for column in _OFFSET_COLUMNS if column.heading not in ("OLDEST", "STALLED")]
+_INBOX_HEADINGS: Final = ("PARKED", "FAILED", "PARKED-FOR", "STOPPED")
+_KAFKA_OFFSET_COLUMNS: Final = [
+    column for column in _OFFSET_COLUMNS if column.heading not in ("OLDEST", "STALLED", *_INBOX_HEADINGS)
+]
 """The columns of Kafka's tool, whose output scripts split by position."""
 STUCK_NAMED_MAX: Final = 10
 
@@ -242,6 +257,9 @@ def describe(*, names: tuple[str, ...], members: bool, state: bool, as_kafka: bo
     stood still while records waited. "-" means unknown. ">=" means at least, because a Kafka consumer without a commit
     may have begun anywhere. If a partition's leader does not respond, the command names it and exits with 5.
 
+    For an inbox, PARKED counts the records that wait in its database, which LAG leaves out. FAILED counts those that
+    wait for a person, and PARKED-FOR is the age of the oldest. STOPPED says why a partition has stopped.
+
     For a share group (a queue), the table counts jobs. LAG counts the unfinished jobs, and OLDEST is the age of the
     first of them. LONGEST-RUN is how long the oldest running job has run, which reveals a stuck job. DEAD counts the
     dead letters that wait for kraft group retry. DROPPED counts the jobs that the group abandoned without a dead
@@ -295,7 +313,7 @@ def _describe(
         print_rows(invocation, (), [*member_rows, *workers, *offsets, *queues])
     else:
         _print_members(invocation, member_rows, is_one_group=len(groups) == 1)
-        offset_columns = _KAFKA_OFFSET_COLUMNS if as_kafka else _OFFSET_COLUMNS
+        offset_columns = _KAFKA_OFFSET_COLUMNS if as_kafka else _offset_columns(offsets)
         _print_table(invocation, offset_columns, offsets, is_one_group=len(groups) == 1)
         if (offsets and queues) or (member_rows and workers):
             click.echo()
@@ -309,12 +327,38 @@ def _describe(
     if not as_kafka:
         client.say_if_limited(invocation)
     _name_stuck(invocation, offsets)
+    _name_inboxes(invocation, offsets)
     for failure in dict.fromkeys(row["copy_failure"] for row in queues if row["copy_failure"]):
         invocation.notice(f"Dead letters are waiting: {failure}")
     # These are the partitions in the responses' `unanswered`.
     unanswered = [name_of(row) for row in offsets if row["log_end_offset"] is None]
     unanswered += [name_of(row) for row in queues if row["start_offset"] is not None and row["lag"] is None]
     check_complete(unanswered)
+
+
+def _offset_columns(rows: Sequence[ConsumerLagData]) -> Columns[ConsumerLagData]:
+    """Return the columns, of an inbox's only those in which a row has a value."""
+    return [
+        column
+        for column in _OFFSET_COLUMNS
+        if column.heading not in _INBOX_HEADINGS or any(column.text(row) != "-" for row in rows)
+    ]
+
+
+def _name_inboxes(invocation: Invocation, rows: Sequence[ConsumerLagData]) -> None:
+    parked = Counter[str]()
+    stopped = Counter[str]()
+    for row in rows:
+        if "inbox" in row:
+            parked[row["consumer_group_id"]] += row["inbox"]["parked_count"]
+            stopped[row["consumer_group_id"]] += row["inbox"]["stopped_count"]
+    for name in parked + stopped:
+        figures = (parked[name], "parked record"), (stopped[name], "stopped partition")
+        troubles = " and ".join(count(number, noun) for number, noun in figures if number)
+        invocation.notice(
+            f"Inbox '{printable(name)}' has {troubles}. "
+            "In its application's folder, `kraft inbox status MODULE:INBOX` says what to do."
+        )
 
 
 def _as_kafka(rows: Sequence[ConsumerLagData]) -> list[ConsumerLagData]:

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode
-from kraft_log.api_types import ConsumerGroupData, QueueCounts
+from kraft_log.api_types import ConsumerGroupData, InboxFigures, QueueCounts
 
 ASKED_MAX: Final = 40
 WINDOW_S: Final = 30.0
@@ -27,6 +27,7 @@ class GroupTimes(NamedTuple):
     unattended_count: int = 0
     is_lower_bound: bool = False
     """Whether the group's lag and both times are only minimums."""
+    inbox: InboxFigures | None = None
 
 
 class GroupLag(NamedTuple):
@@ -91,6 +92,7 @@ class GroupLags:
             found.get("stuck_count"),
             found.get("unattended_count", 0),
             found.get("is_lower_bound", False),
+            found.get("inbox"),
         )
         if found["max_lag"] is None or found["total_lag"] is None:
             known.clear()  # an earlier lag must not pass for the present one
@@ -102,8 +104,9 @@ class GroupLags:
 
 
 def _urgency(group: GroupLag) -> tuple[bool, int, str]:
+    inbox = group.times.inbox
     return (
-        bool(group.times.stuck_count or group.times.unattended_count),
+        bool(group.times.stuck_count or group.times.unattended_count or (inbox and inbox["is_overdue"])),
         -1 if group.lag is None else group.lag,
         group.group_id,
     )

@@ -84,9 +84,15 @@ def _percent(key: str) -> Callable[[Row], str]:
 
 
 def _group_name(row: Row) -> str:
+    name: str = row["consumer_group_id"]
+    inbox = row.get("inbox")
+    if inbox and inbox["stopped_count"]:
+        return f"{name} (stopped)"
     if row["stuck_count"]:
-        return f"{row['consumer_group_id']} (stuck)"
-    return f"{row['consumer_group_id']}{' (gone)' if row['unattended_count'] else ''}"
+        return f"{name} (stuck)"
+    if row["unattended_count"]:
+        return f"{name} (gone)"
+    return f"{name} ({inbox['parked_count']:,} parked)" if inbox and inbox["parked_count"] else name
 
 
 def _behind_most(row: Row) -> str:

@@ -19,6 +19,7 @@ from api.http.forwarding.coordinating import GroupRequest, at_coordinator
 from api.http.forwarding.unanswered import partition_name
 from api.http.groups.consumer_groups import find_group
 from api.http.groups.group_resources import consumer_path, group_path
+from api.http.groups.inbox_figures import InboxFigures, inbox_figures
 from api.http.groups.queue_counts import QueueCounts, counts_of, visible_views
 from api.http.protocol.answers import PartialListing, Relationship, Resource
 from api.http.protocol.errors import PARTITION_NOT_FOUND, ApiError
@@ -82,6 +83,8 @@ class ConsumerLagData(Resource, tag="KafkaConsumerLag"):
     """The offset of the first unread record if the partition is stuck (`consumer.stuck.timeout.ms`), or else null."""
     is_unattended: bool
     """Whether records have waited for that timeout in a group that usually has members, and has none."""
+    inbox: InboxFigures | UnsetType = UNSET
+    """The partition's parked records and its stop. Absent unless the commit is an inbox's."""
     unanswered: list[str] | UnsetType = UNSET
     """What has not responded, as in a list. It is absent if nothing is missing, and in the entries of a list."""
 
@@ -121,6 +124,8 @@ class ConsumerGroupLagSummaryData(Resource, tag="KafkaConsumerGroupLagSummary"):
     """The partitions whose leader has not responded, such as `orders-2`. One of them may have a larger lag."""
     queue: QueueCounts | UnsetType = UNSET
     """The numbers of jobs by state. Only a share group has this field."""
+    inbox: InboxFigures | UnsetType = UNSET
+    """The parked records and stopped partitions. Absent unless a commit is an inbox's."""
 
 
 class Lag(NamedTuple):
@@ -139,6 +144,7 @@ class Lag(NamedTuple):
     is_unattended: bool = False
     records: OffsetLag | None = None
     """None if the leader has not responded."""
+    inbox: InboxFigures | UnsetType = UNSET
 
     @property
     def lag(self) -> int | None:
@@ -199,6 +205,8 @@ async def lags_of(context: Context, group: Group, *, only: TopicPartition | None
         start, end = (None, None) if state is None else (state.log_start_offset, state.high_watermark)
         lag = Lag(partition, readers.get(partition), committed.get(partition), start, end)
         standstill = standstills.get(partition)
+        if lag.committed is not None and lag.committed.metadata:
+            lag = lag._replace(inbox=await inbox_figures(context.node, group, [partition], pace))
         if end is not None:
             lag = lag._replace(records=offset_lag(offsets[partition], end, standstill))
         if end is not None and standstill is not None:
@@ -256,6 +264,7 @@ def _resource(links: Links, group_id: str, lag: Lag) -> ConsumerLagData:
         stalled_ms=lag.time_lag.stalled_ms,
         stuck_offset=lag.stuck_offset,
         is_unattended=lag.is_unattended,
+        inbox=lag.inbox,
     )
 
 
@@ -336,6 +345,7 @@ async def get_lag_summary(received: GroupRequest) -> ConsumerGroupLagSummaryData
         partitions_count=len(found),
         unknown_count=sum(lag.records is None or lag.is_lower_bound for lag in found),
         unanswered=_unanswered(found),
+        inbox=await inbox_figures(received.context.node, group, (lag.partition for lag in found), Pace()),
     )
     if group.type is GroupType.SHARE:
         summary.queue = counts_of([lag.view for lag in found if lag.view], received.context.node.clock.wall_ms())

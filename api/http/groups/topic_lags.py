@@ -18,6 +18,7 @@ from api.http.access.rights import client_rights
 from api.http.forwarding.other_brokers import ANSWER_S, ask, read_each
 from api.http.forwarding.unanswered import broker_names
 from api.http.groups.group_resources import StateName
+from api.http.groups.inbox_figures import InboxFigures, inbox_figures
 from api.http.groups.lag_history import LAG_HISTORY, GroupProgress, GroupTopic, progress_of
 from api.http.protocol.answers import Answer, ListMetadata, PartialListing
 from api.http.protocol.group_errors import coordinator_unavailable
@@ -98,11 +99,16 @@ class TopicLag(Answer):
     """True if one of the partitions is stuck (`consumer.stuck.timeout.ms`)."""
     is_unattended: bool | UnsetType = UNSET
     """True if records have waited for that timeout in a group that usually has members, and has none."""
+    inbox: InboxFigures | UnsetType = UNSET
+    """The parked records and stopped partitions in the topic. Absent unless a commit is an inbox's."""
 
 
 class TopicLagList(PartialListing, tag="KraftTopicLagList"):
     data: list[TopicLag]
-    """One entry for each group and topic: the stuck and unattended ones first, and then by the largest lag."""
+    """One entry for each group and topic, by the largest lag.
+
+    Stuck and unattended groups and overdue inboxes come first, and then the other inboxes with parked records or stops.
+    """
     total_count: int
     """How many entries there would be without `limit`."""
     is_complete: bool
@@ -113,6 +119,8 @@ class _Found(Struct):
     data: list[TopicLag]
     total_count: int
     unanswered: list[str] = []
+    inboxes: dict[int, InboxFigures] = {}
+    """The `inbox` of each entry, by its index. An older node ignores this field, but refuses a new one in an entry."""
 
 
 _decoder: Final = msgspec.json.Decoder(_Found)
@@ -133,10 +141,13 @@ async def list_lags(request: web.Request, context: Context, query: LagsQuery) ->
         return await ask(context, broker, PATH, _decoder, dict(request.query), timeout_s=COORDINATOR_ANSWER_S)
 
     found = {broker.broker_id: listing for broker, listing in await read_each(context, read) if listing is not None}
+    for listing in found.values():
+        for index, inbox in listing.inboxes.items():
+            listing.data[index].inbox = inbox
     data = [lag for listing in found.values() for lag in listing.data]
     data.sort(
         key=lambda lag: (
-            not (lag.is_stuck or lag.is_unattended),
+            -_urgency(lag.inbox, is_overdue=bool(lag.is_stuck or lag.is_unattended)),
             -(lag.lag or 0),
             lag.consumer_group_id,
             lag.topic_name,
@@ -155,6 +166,13 @@ async def list_lags(request: web.Request, context: Context, query: LagsQuery) ->
         unanswered=unanswered,
     )
     return json_reply(answer)
+
+
+def _urgency(inbox: InboxFigures | UnsetType, *, is_overdue: bool) -> int:
+    """Return 2 if something has waited too long, 1 for an inbox that has parked records or has stopped, or else 0."""
+    if is_overdue or (inbox is not UNSET and inbox.is_overdue):
+        return 2
+    return int(inbox is not UNSET and inbox.parked_count + inbox.stopped_count > 0)
 
 
 def _coordinator_ids(context: Context) -> set[int | None]:
@@ -185,29 +203,25 @@ async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
     standstills = await _standstills(context, progress)
     watch = context.node.coordinators.lag_watch
     unattended = cache(lambda group: {partition.topic for partition in watch.unattended_partitions(group)})
-    figures = dict(
-        await collect(
-            (
-                key,
-                _figures(
-                    context, made, standstills.get(key.group_id, {}), is_unattended=key.topic in unattended(made.group)
-                ),
-            )
-            for key, made in progress.items()
-        )
-    )
-    first = await sort(progress, key=lambda key: (figures[key].rank, key))
+    figures = {}
+    pace = Pace()
+    for key, made in progress.items():
+        inbox = await inbox_figures(context.node, made.group, made.partitions, pace)
+        is_unattended = key.topic in unattended(made.group)
+        figures[key] = _figures(context, made, standstills.get(key.group_id, {}), inbox, is_unattended=is_unattended)
+        await pace.pause_if_due()
+    first = (await sort(progress, key=lambda key: (figures[key].rank, key)))[: query.limit]
     since_ms = context.node.clock.wall_ms() - 1000 * query.seconds
     data = await collect(
-        _topic_lag(key, progress[key], figures[key], history.samples(key, since_ms=since_ms))
-        for key in first[: query.limit]
+        _topic_lag(key, progress[key], figures[key], history.samples(key, since_ms=since_ms)) for key in first
     )
     unanswered = {
         f"topic {key.topic}"
         for key, made in progress.items()
         if figures[key].records is None and (key.group_id in standstills or made.group.type is GroupType.SHARE)
     }
-    return _Found(data, len(progress), sorted(unanswered))
+    inboxes = {index: inbox for index, key in enumerate(first) if (inbox := figures[key].inbox) is not UNSET}
+    return _Found(data, len(progress), sorted(unanswered), inboxes)
 
 
 async def _standstills(
@@ -244,20 +258,28 @@ class _Figures(NamedTuple):
     times: TimeLag
     is_stuck: bool
     is_unattended: bool
+    inbox: InboxFigures | UnsetType
 
     @property
-    def rank(self) -> tuple[bool, int]:
-        return not (self.is_stuck or self.is_unattended), 0 if self.records is None else -self.records.known_count
+    def rank(self) -> tuple[int, int]:
+        urgency = _urgency(self.inbox, is_overdue=self.is_stuck or self.is_unattended)
+        return -urgency, 0 if self.records is None else -self.records.known_count
 
 
 def _figures(
-    context: Context, progress: GroupProgress, standstills: Mapping[TopicPartition, Standstill], *, is_unattended: bool
+    context: Context,
+    progress: GroupProgress,
+    standstills: Mapping[TopicPartition, Standstill],
+    inbox: InboxFigures | UnsetType,
+    *,
+    is_unattended: bool,
 ) -> _Figures:
     watch = context.node.coordinators.lag_watch
     records = progress.lag(standstills)
     own = list(map(standstills.get, progress.partitions))
     is_stuck = any(watch.is_stuck(progress.group.group_id, standstill) for standstill in filter(None, own))
-    return _Figures(records, TimeLag() if records is None else watch.greatest_lag(own), is_stuck, is_unattended)
+    times = TimeLag() if records is None else watch.greatest_lag(own)
+    return _Figures(records, times, is_stuck, is_unattended, inbox)
 
 
 def _topic_lag(
@@ -266,7 +288,7 @@ def _topic_lag(
     figures: _Figures,
     samples: list[tuple[int, OffsetLag | None, JobRates | None]],
 ) -> TopicLag:
-    records, times, is_stuck, is_unattended = figures
+    records, times, is_stuck, is_unattended, _ = figures
     is_lower_bound = records is not None and records.is_lower_bound
 
     def shown(then: OffsetLag | None) -> int | None:

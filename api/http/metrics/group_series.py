@@ -1,11 +1,12 @@
-"""Metrics of the groups that this node coordinates: their states, members, offsets, lags and overdue partitions.
+"""Metrics of the groups that this node coordinates: their states, members, offsets, lags and parked records.
 
 Offsets and lags are those of the coordinator's last round (`broker/groups/lag/watch.py`). An unknown lag has no series.
 
 The number of series is limited. Beyond `SERIES_MAX` partitions, the lags of further groups become one sum without a
 group label. Lags in topics that have no series of their own become one sum for each group. For the lag in time, the
 greatest figure takes the place of the sum. `kraft_groups_omitted` counts the groups that a limit leaves out. A group
-has no lags in the topics that it has left, so that what was left behind raises no alert.
+has no lags in the topics that it has left, so that what was left behind raises no alert. An inbox's figures are
+sums for each topic, and beyond `SERIES_MAX` such sums they are one further sum without labels.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from api.http.metrics.exposition import Family, labels_of
 from api.http.metrics.partition_series import named_topics
+from broker.groups.lag.inboxes import age_ms, total_trouble
 from broker.groups.lag.standstill import total_lag
 from broker.groups.offsets import OffsetLag
 
@@ -25,6 +27,7 @@ if TYPE_CHECKING:
     from broker.groups.lag.standstill import Standstill
     from broker.node import Node
     from broker.steps import Pace
+    from kraft_log.core.inbox.marks import Trouble
 
 SERIES_MAX: Final = 10_000
 
@@ -37,6 +40,7 @@ async def group_families(node: Node, pace: Pace) -> list[Family]:
         *await _lags(node, omitted, pace),
         await _overdue(Family("kraft_consumer_group_stuck_partitions"), watch.stuck_groups(), pace),
         await _overdue(Family("kraft_consumer_group_unattended_partitions"), watch.gone_groups(), pace),
+        *await _inboxes(node, pace),
         await _expired(node, pace),
         *await _states(node, omitted, pace),
         omitted,
@@ -85,6 +89,36 @@ async def _overdue(family: Family, groups: Iterable[Overdue], pace: Pace) -> Fam
         for topic, count in Counter(await pace.collect(partition.topic for partition, _ in partitions)).items():
             family.add(count, labels_of(consumergroup=group_id, topic=topic))
     return family
+
+
+async def _inboxes(node: Node, pace: Pace) -> list[Family]:
+    by_labels: dict[str, list[Trouble]] = {}
+    overdue_counts = Counter[str]()
+    for group_id, watched in node.coordinators.lag_watch.observed_groups():
+        for partition, seen in list(watched.inbox.items()):
+            labels = labels_of(consumergroup=group_id, topic=partition.topic)
+            if labels not in by_labels and len(by_labels) >= SERIES_MAX:
+                labels = labels_of(consumergroup="")
+            by_labels.setdefault(labels, []).append(seen.trouble)
+            overdue_counts[labels] += partition in watched.overdue_inbox
+            await pace.pause_if_due()
+    parked = Family("kraft_consumer_group_inbox_parked_records")
+    failed = Family("kraft_consumer_group_inbox_failed_records")
+    oldest = Family("kraft_consumer_group_inbox_oldest_parked_age_seconds")
+    stopped = Family("kraft_consumer_group_inbox_stopped_partitions")
+    overdue = Family("kraft_consumer_group_inbox_overdue_partitions")
+    wall_ms = node.clock_check.certain_ms()
+    for labels, troubles in by_labels.items():
+        total = total_trouble(troubles)
+        parked.add(total.parked_count, labels)
+        failed.add(total.failed_count, labels)
+        oldest_ms = age_ms(total.parked_since_ms, wall_ms) if total.parked_count else 0
+        if oldest_ms is not None:
+            oldest.add(oldest_ms / 1000, labels)
+        stopped.add(total.stopped_count, labels)
+        overdue.add(overdue_counts[labels], labels)
+        await pace.pause_if_due()
+    return [parked, failed, oldest, stopped, overdue]
 
 
 async def _expired(node: Node, pace: Pace) -> Family:

@@ -148,7 +148,9 @@ async def judge_commit_replacements(node: Node, proposals: Sequence[CommitReplac
         name = proposal.group_id
         sentences = []
         if not usage.knows(name):
-            sentences.append(f"Could not check whether group {name} belongs to an inbox, because {_why_unknown(usage)}.")
+            sentences.append(
+                f"Could not check whether group {name} belongs to an inbox, because {_why_unknown(usage)}."
+            )
         elif name in usage.groups and usage.groups[name].is_inbox:
             sentences.append(
                 f"Group {name} belongs to an inbox, which a seek does not move: use `kraft inbox resume` or "

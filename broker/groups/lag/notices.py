@@ -1,9 +1,10 @@
-"""The notices about groups that are stuck or gone. Pure."""
+"""The notices about groups that are stuck or gone, and about overdue inboxes. Pure."""
 
 import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from broker.groups.lag.inboxes import InboxPartitions, total_trouble
 from broker.groups.lag.standstill import Standstill
 from broker.groups.log_loss_watch import GROUP_ID_SHOWN_MAX
 from broker.groups.offsets import TopicPartition
@@ -58,7 +59,7 @@ def _other_causes(uncommitted: Sequence[TopicPartition], stuck: TopicPartition) 
 def gone_text(overdue: Overdue, partition: TopicPartition, standstill: Standstill) -> str:
     """`partition` is the first of those in which records have waited too long."""
     shown = overdue.group_id[:GROUP_ID_SHOWN_MAX]
-    name = shlex.quote(shown) if shown == overdue.group_id and shown.isprintable() else "GROUP"
+    name = _as_argument(overdue.group_id)
     waited = _duration(standstill.stalled_ms)
     if standstill.start_offset is None:
         waited = f"at least {waited}"
@@ -67,6 +68,28 @@ def gone_text(overdue: Overdue, partition: TopicPartition, standstill: Standstil
         f"{partition.topic}-{partition.partition}{_others(overdue)}: start its consumers; if you have stopped them on "
         f"purpose, delete the group, or run `kraft group config {name} -c {CONSUMER_STUCK_TIMEOUT}=-1`"
     )
+
+
+def inbox_text(group_id: str, partitions: InboxPartitions, overdue: InboxPartitions, now_ms: float) -> str:
+    """`overdue` is the part of the inbox's `partitions` whose troubles have lasted too long."""
+    total = total_trouble(seen.trouble for seen in partitions.values())
+    troubles = []
+    if total.parked_count:
+        troubles.append(f"{counted(total.parked_count, 'parked record')} ({total.failed_count:,} failed)")
+    if total.stopped_count:
+        troubles.append(counted(total.stopped_count, "stopped partition"))
+    topic, index = longest = max(overdue, key=lambda partition: overdue[partition].lasted_ms(now_ms))
+    return (
+        f"inbox {group_id[:GROUP_ID_SHOWN_MAX]!r} has {' and '.join(troubles)}, in {topic}-{index} for "
+        f"{_duration(overdue[longest].lasted_ms(now_ms))}: in its application's folder, `kraft inbox status "
+        f"MODULE:INBOX` says what to do; if the inbox is retired, `kraft group delete {_as_argument(group_id)}` ends "
+        "this notice"
+    )
+
+
+def _as_argument(group_id: str) -> str:
+    """Return the group's id as a word for a shell, or a placeholder if it can't be shown whole."""
+    return shlex.quote(group_id) if len(group_id) <= GROUP_ID_SHOWN_MAX and group_id.isprintable() else "GROUP"
 
 
 def _others(overdue: Overdue) -> str:

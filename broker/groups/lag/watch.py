@@ -1,5 +1,7 @@
 """Samples the lags of this broker's consumer groups in rounds, and reports the groups that are stuck or gone.
 
+It also reports the inboxes whose parked records or stopped partitions have lasted too long.
+
 A round asks each leader once for every 500 partitions. Health, the metrics and the history only show the last round.
 The lag routes ask again for their groups.
 
@@ -13,14 +15,14 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from functools import partial
-from itertools import chain
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from msgspec import msgpack
 
 from broker.groups.group import GroupType
 from broker.groups.lag.copies import ShardCopy, StandstillCopies
-from broker.groups.lag.notices import Overdue, gone_text, stuck_text
+from broker.groups.lag.notices import Overdue, gone_text, inbox_text, stuck_text
 from broker.groups.lag.presence import Presence
 from broker.groups.lag.standstill import TimeLag
 from broker.groups.lag.unread_records import UnreadRecords
@@ -39,6 +41,7 @@ if TYPE_CHECKING:
     from broker.calls.broker_calls import BrokerCalls
     from broker.groups.group import Group
     from broker.groups.host import GroupHost
+    from broker.groups.lag.inboxes import InboxPartitions
     from broker.groups.lag.standstill import Standstill
     from broker.groups.lag.unread_records import OnResponse, Question
     from broker.groups.lag.watched_group import Readers
@@ -75,6 +78,7 @@ class LagWatch:
         self._copied_partitions: set[int] = set()
         """The partitions of the offsets topic whose copies may have standstills, which the next round must replace."""
         self._overdue: list[tuple[GroupShard, str, WatchedGroup]] = []
+        self._inbox_notices: list[tuple[GroupShard, WatchedGroup, Finding]] = []
         self._uncommitted = UncommittedGroups()
         self.unread_records = UnreadRecords(node, calls)
         self.assigned_by_hand: Callable[[], Mapping[str, Readers]] = dict
@@ -112,6 +116,7 @@ class LagWatch:
             return await self._observe_all()
 
     async def _observe_all(self) -> float:
+        former_shards = set(self._shards)
         await self._follow_shards()
         pace = Pace()
         questions: list[tuple[Question, OnResponse]] = []
@@ -157,9 +162,28 @@ class LagWatch:
                 pause_s = min(pause_s, timeout_ms / 1000 / ROUNDS_PER_TIMEOUT)
             await pace.pause_if_due()
         self._overdue = [(shard, name, watched) for shard, name, watched in observed if watched.is_overdue]
+        await self._judge_inboxes(observed, former_shards, pace)
         await self._store_gone_services(observed, pace)
         await self._send_copies(observed, pace)
         return pause_s
+
+    async def _judge_inboxes(
+        self, observed: list[tuple[GroupShard, str, WatchedGroup]], former_shards: Collection[GroupShard], pace: Pace
+    ) -> None:
+        """Read the inboxes' commits, and word their notices. `former_shards` are those of the previous round."""
+        notices = []
+        for shard, group_id, watched in observed:
+            group = shard.groups.get(group_id)
+            if watched.inbox or (group is not None and group.offsets.metadata_length):
+                image = self._node.image
+                trusted_wall_ms = None if shard in former_shards else self._node.clock_check.certain_ms()
+                timeout_ms = stuck_timeout_ms(group_id, image)
+                await pace.collect(watched.judge_inbox(group, image, timeout_ms, trusted_wall_ms))
+            if watched.overdue_inbox:
+                text = inbox_text(group_id, watched.inbox, watched.overdue_inbox, self._node.clock.monotonic_ms())
+                notices.append((shard, watched, Finding(Condition.GROUP_INBOX_OVERDUE, text, group_id)))
+            await pace.pause_if_due()
+        self._inbox_notices = notices
 
     async def _follow_shards(self) -> None:
         """Forget the shards that have moved away, and continue the standstills of those that have come."""
@@ -391,6 +415,10 @@ class LagWatch:
         timeout_ms = stuck_timeout_ms(group.group_id, self._node.image)
         return {partition for partition, _ in watched.still_unattended(group, timeout_ms)}
 
+    def overdue_inbox_partitions(self, group_id: str) -> InboxPartitions:
+        watched = self._find(group_id)
+        return {} if watched is None else watched.overdue_inbox
+
     def stuck_groups(self) -> Iterator[Overdue]:
         for group_id, watched, group, timeout_ms in self._overdue_groups():
             yield Overdue(group_id, len(watched.stuck), watched.still_stuck(group, timeout_ms), watched.uncommitted)
@@ -405,11 +433,23 @@ class LagWatch:
                 yield group_id, watched, shard.groups.get(group_id), stuck_timeout_ms(group_id, self._node.image)
 
     def findings(self) -> Iterator[Finding]:
-        """Yield the notices about groups that are stuck or gone, or whose HTTP consumers do not commit."""
+        """Yield the notices about groups that are stuck or gone, overdue inboxes, and missing HTTP commits."""
         describe_stuck = partial(stuck_text, now_ms=self._node.clock.monotonic_ms())
         yield from _notices(Condition.GROUP_STUCK, self.stuck_groups(), describe_stuck, "are stuck")
         yield from _notices(Condition.GROUP_GONE, self.gone_groups(), gone_text, "have no consumers any more")
+        yield from self._inbox_findings()
         yield from self._uncommitted.findings(self._node.clock.monotonic_ms())
+
+    def _inbox_findings(self) -> Iterator[Finding]:
+        current = (
+            finding
+            for shard, watched, finding in self._inbox_notices
+            if watched.overdue_inbox and shard.leads and not shard.replica.is_isolated
+        )
+        yield from islice(current, NOTICES_MAX)
+        if next(current, None) is not None:
+            text = "more inboxes have parked records or stopped partitions: `kraft group describe` names them"
+            yield Finding(Condition.GROUP_INBOX_OVERDUE, text)
 
 
 def _set_reported(shard: GroupShard, group_id: str, *, is_reported: bool) -> None:

@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from broker.clock import Clock
 from broker.groups.group import CONSUMER, Group, GroupState
+from broker.groups.lag.inboxes import InboxPartitions, observe, trouble_of
 from broker.groups.lag.presence import Presence, PresenceCopy
 from broker.groups.lag.standstill import Standstill, StandstillCopy, Unread, restored
 from broker.groups.lag.unread_records import OnResponse, Question
@@ -66,6 +67,11 @@ def committed_offset(group: Group | None, partition: TopicPartition) -> int | No
     return None if commit is None else commit.offset
 
 
+def _is_mirrored(commit: CommittedOffset, topic: Topic) -> bool:
+    """Return whether a mirror has copied the commit, so that its consumer runs at another cluster."""
+    return MIRROR_SOURCE in topic.configs and not commit.is_own
+
+
 def stuck_timeout_ms(group_id: str, image: Image) -> int:
     own = image.group_configs.get(group_id, {})
     return int(own.get(CONSUMER_STUCK_TIMEOUT, GROUP_CONFIGS[CONSUMER_STUCK_TIMEOUT].default))
@@ -77,8 +83,10 @@ class WatchedGroup:
     __slots__ = (
         "_clock",
         "departed",
+        "inbox",
         "is_sampled",
         "left_topics",
+        "overdue_inbox",
         "presence",
         "standstills",
         "stored_state",
@@ -105,6 +113,10 @@ class WatchedGroup:
         """The other partitions in which records had waited too long for a service that is gone, the longest first."""
         self.uncommitted: list[TopicPartition] = []
         """If any partition was stuck: all partitions that had no commit, although records may wait in them."""
+        self.inbox: InboxPartitions = {}
+        """The partitions whose commit was an inbox's in the last round."""
+        self.overdue_inbox: InboxPartitions = {}
+        """Those in which a parked record or a stop has lasted for the group's timeout."""
 
     def observe_members(self, group: Group | None, assigned: Readers, by_hand: Readers) -> Readers:
         """Take the members' partitions at the start of a round. Return all that had a reader since the last round."""
@@ -148,6 +160,8 @@ class WatchedGroup:
         """Forget the standstills of all other partitions."""
         for partition in self.standstills.keys() - partitions:
             del self.standstills[partition]
+            self.inbox.pop(partition, None)
+            self.overdue_inbox.pop(partition, None)
 
     def forget_topics(self, names: Collection[str]) -> None:
         """Forget the topics whose offsets a user has deleted."""
@@ -174,8 +188,7 @@ class WatchedGroup:
             is_attended = partition in readers
             if commit is not None:
                 is_repeated = standstill.note_commit(commit.commit_timestamp_ms, self._clock.monotonic_ms())
-                is_copied = MIRROR_SOURCE in topic.configs and not commit.is_own
-                is_attended = is_attended or (is_repeated and not is_copied)
+                is_attended = is_attended or (is_repeated and not _is_mirrored(commit, topic))
             question = Question(topic.topic_id, partition.partition, standstill.position, standstill.unread)
             former = self.standstills.setdefault(partition, standstill)
             yield (
@@ -255,6 +268,28 @@ class WatchedGroup:
         if group is not None:
             wall_ms = self._clock.wall_ms()
             self.left_topics = {name for name in group.offsets.by_topic if self.presence.has_left(group, name, wall_ms)}
+
+    def judge_inbox(
+        self, group: Group | None, image: Image, timeout_ms: int, trusted_wall_ms: int | None
+    ) -> Iterator[None]:
+        """Bring `inbox` and `overdue_inbox` up to date after `judge`, and yield after each partition."""
+        now_ms = self._clock.monotonic_ms()
+        inbox: InboxPartitions = {}
+        overdue: InboxPartitions = {}
+        has_metadata = group is not None and group.offsets.metadata_length > 0
+        for partition in list(self.standstills) if has_metadata else ():
+            yield
+            commit = commit_of(group, partition)
+            topic = image.topic(partition.topic)
+            trouble = trouble_of(commit)
+            if commit is None or topic is None or trouble is None or topic.name in self.left_topics:
+                continue
+            seen = observe(self.inbox.get(partition), trouble, now_ms=now_ms, trusted_wall_ms=trusted_wall_ms)
+            inbox[partition] = seen
+            if 0 < timeout_ms <= seen.lasted_ms(now_ms) and not _is_mirrored(commit, topic):
+                overdue[partition] = seen
+        self.inbox = inbox
+        self.overdue_inbox = overdue
 
     def still_stuck(self, group: Group | None, timeout_ms: int) -> Iterator[tuple[TopicPartition, Standstill]]:
         """Yield the partitions of `stuck`, except those that a commit or a new timeout has freed since the round."""

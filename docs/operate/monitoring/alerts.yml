@@ -90,7 +90,7 @@ groups:
           summary: "The condition {{ $labels.condition }} has come and gone {{ $value }} times in an hour"
       - alert: KraftNotice
         # A bulk load is no incident. An overload that clients suffer from becomes a warning.
-        expr: max_over_time(job:kraft_condition:max{severity="notice", condition!~"records_lost|hole_truncated|node_overloaded|certificate_expires|group_stuck|group_gone"}[5m]) > 0
+        expr: max_over_time(job:kraft_condition:max{severity="notice", condition!~"records_lost|hole_truncated|node_overloaded|certificate_expires|group_stuck|group_gone|group_inbox_overdue"}[5m]) > 0
         annotations:
           summary: "`kraft status` has a notice: {{ $labels.condition }}"
 
@@ -237,6 +237,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Group {{ $labels.consumergroup }} has no consumers any more, and records wait in {{ $value }} partitions of {{ $labels.topic }}: `kraft status` says what to do"
+      - alert: KraftInboxOverdue
+        # The nodes know this from the inbox's commits, so it needs no scrape of its instances.
+        expr: max by (job, namespace, app_kubernetes_io_instance, consumergroup, topic) (kraft_consumer_group_inbox_overdue_partitions) > 0
+        keep_firing_for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "The inbox {{ $labels.consumergroup }} has parked records or has stopped in {{ $value }} partitions of {{ $labels.topic }}: `kraft status` says what to do"
       - record: queue:kraft_oldest_job_age_seconds:max
         expr: max by (job, namespace, app_kubernetes_io_instance, sharegroup, topic) (max_over_time(kraft_share_group_oldest_job_age_seconds[5m]))
       # Only a paused queue has this series, and only if nothing but their age removes its jobs.

@@ -8,7 +8,17 @@ import { badge, element, field, pageHead, show, trail, update } from "./elements
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { requiredSelect } from "./form.js";
 import { count, counted, duration } from "./format.js";
-import { growthText, isInDoubt, LAG_COLUMNS, lagText, overdueBadge, seriesOf, waitText } from "./lags.js";
+import { INBOX_COLUMNS, inboxNotice, inboxOf, inboxTiles } from "./inbox_figures.js";
+import {
+  growthText,
+  isInboxHeldUp,
+  isInDoubt,
+  LAG_COLUMNS,
+  lagText,
+  seriesOf,
+  troubleBadge,
+  waitText,
+} from "./lags.js";
 import { amongVisible } from "./limited_lists.js";
 import { notice } from "./notices.js";
 import { resetOffsets } from "./offset_reset.js";
@@ -83,6 +93,67 @@ function removeTopic(group, lags) {
   });
 }
 
+/** `change(row)` returns how fast the lag of a partition grows. */
+function lagColumns(change, isInbox) {
+  return [
+    {
+      title: "Topic",
+      cell: (one) => element("a", { href: topicAddress(one.topic_name, "consumers") }, one.topic_name),
+      order: (one) => one.topic_name,
+    },
+    {
+      title: "Partition",
+      cell: (one) => count(one.partition_id),
+      isNumber: true,
+      width: "85px",
+      order: (one) => one.partition_id,
+    },
+    {
+      title: "Committed",
+      cell: (one) => count(one.current_offset),
+      isNumber: true,
+      isWide: true,
+      order: (one) => one.current_offset,
+      hint: "The next offset that the group reads",
+    },
+    {
+      title: "End",
+      cell: (one) => count(one.log_end_offset),
+      isNumber: true,
+      isWide: true,
+      order: (one) => one.log_end_offset,
+    },
+    { ...LAG_COLUMNS.lag, width: undefined },
+    ...(isInbox ? INBOX_COLUMNS : []),
+    LAG_COLUMNS.oldest,
+    {
+      title: "Stalled",
+      cell: (one) =>
+        element("span", { class: isStuck(one) && "warning-text" }, waitText(one.stalled_ms, one.is_lower_bound)),
+      isNumber: true,
+      width: "100px",
+      order: (one) => one.stalled_ms,
+      hint: "How long the committed offset has stood still while records waited",
+    },
+    {
+      title: "Change/s",
+      cell: (one) => growthText(change(one)),
+      isNumber: true,
+      isWide: true,
+      width: "95px",
+      order: change,
+      hint: "The change of the lag in the last 30 seconds",
+    },
+    {
+      title: "Read by",
+      cell: (one) => one.client_id ?? "–",
+      isWide: true,
+      order: (one) => one.client_id,
+      hint: "The member's client id",
+    },
+  ];
+}
+
 export function openGroup(root, route, group) {
   const problem = element("div");
   const stuck = element("div", { class: "troubles" });
@@ -92,68 +163,15 @@ export function openGroup(root, route, group) {
   const looks = []; // {at, total, lags, minimums} where lags are by topic and partition
   let lags = [];
 
-  const table = createTable({
-    label: "Lag by partition",
-    identity: ["topic_name", "partition_id"],
-    empty: () => amongVisible("The group has no committed offsets and no assigned partitions"),
-    columns: [
-      {
-        title: "Topic",
-        cell: (one) => element("a", { href: topicAddress(one.topic_name, "consumers") }, one.topic_name),
-        order: (one) => one.topic_name,
-      },
-      {
-        title: "Partition",
-        cell: (one) => count(one.partition_id),
-        isNumber: true,
-        width: "85px",
-        order: (one) => one.partition_id,
-      },
-      {
-        title: "Committed",
-        cell: (one) => count(one.current_offset),
-        isNumber: true,
-        isWide: true,
-        order: (one) => one.current_offset,
-        hint: "The next offset that the group reads",
-      },
-      {
-        title: "End",
-        cell: (one) => count(one.log_end_offset),
-        isNumber: true,
-        isWide: true,
-        order: (one) => one.log_end_offset,
-      },
-      { ...LAG_COLUMNS.lag, width: undefined },
-      LAG_COLUMNS.oldest,
-      {
-        title: "Stalled",
-        cell: (one) =>
-          element("span", { class: isStuck(one) && "warning-text" }, waitText(one.stalled_ms, one.is_lower_bound)),
-        isNumber: true,
-        width: "100px",
-        order: (one) => one.stalled_ms,
-        hint: "How long the committed offset has stood still while records waited",
-      },
-      {
-        title: "Change/s",
-        cell: (one) => growthText(change(one)),
-        isNumber: true,
-        isWide: true,
-        width: "95px",
-        order: change,
-        hint: "The change of the lag in the last 30 seconds",
-      },
-      {
-        title: "Read by",
-        cell: (one) => one.client_id ?? "–",
-        isWide: true,
-        order: (one) => one.client_id,
-        hint: "The member's client id",
-      },
-    ],
-  });
-
+  const createLagTable = (isInbox) =>
+    createTable({
+      label: "Lag by partition",
+      identity: ["topic_name", "partition_id"],
+      empty: () => amongVisible("The group has no committed offsets and no assigned partitions"),
+      columns: lagColumns(change, isInbox),
+    });
+  let table = createLagTable(false);
+  let hasInboxColumns = false;
   const pane = element("div", { class: "pane" }, table.root);
 
   /** How fast a lag grows; negative while the group catches up, null if it is not known yet. */
@@ -178,8 +196,14 @@ export function openGroup(root, route, group) {
     if (minimums !== looks.at(-1)?.minimums) looks.length = 0; // the step from a minimum to an exact lag is no growth
     looks.push({ minimums, at: Date.now(), total, lags: new Map(lags.map((one) => [keyOf(one), one.lag])) });
     if (looks.length > LOOKS_KEPT) looks.shift();
-    showFigures(facts, total);
-    update(stuck, stuckNotice(lags), goneNotice(lags), uncommittedNotice(lags));
+    const inbox = inboxOf(lags);
+    showFigures(facts, total, inbox);
+    update(stuck, inboxNotice(inbox), stuckNotice(lags), goneNotice(lags), uncommittedNotice(lags));
+    if (inbox && !hasInboxColumns) {
+      hasInboxColumns = true;
+      table = createLagTable(true);
+      show(pane, table.root);
+    }
     table.setRows(lags);
     show(members, readers.length > 0 && memberList(readers, lags));
     return unanswered;
@@ -193,19 +217,21 @@ export function openGroup(root, route, group) {
     chart.setSeries(series, lastHour(series));
   }
 
-  function showFigures(facts, total) {
+  function showFigures(facts, total, inbox) {
     const first = looks.find(({ at }) => at > Date.now() - TREND_MS);
     const last = looks.at(-1);
     const hasTrend = first !== last && first.total !== null && last.total !== null;
     const perSecond = hasTrend ? ((last.total - first.total) * 1000) / (last.at - first.at) : null;
     const isMinimum = lags.some(isLowerBound);
     const isCatchingUp = total > 0 && perSecond < 0 && !isMinimum;
+    const caughtUp = isInboxHeldUp({ inbox }) ? "no" : "yes";
     const state = stateBadge(facts.state, { mayBeStuck: isInDoubt(total, isMinimum) });
     show(
       figures,
       tiles([
-        ["State", overdueBadge(lags.some(isStuck), lags.some(isUnattended)) || state],
+        ["State", troubleBadge(lags.some(isStuck), lags.some(isUnattended), inbox) || state],
         ["Lag", lagText(total, isMinimum), "Consumer lag: records that the group has not read yet"],
+        ...(inbox ? inboxTiles(inbox) : []),
         [
           "Oldest unread",
           waitText(oldestAge(lags), isMinimum),
@@ -214,7 +240,7 @@ export function openGroup(root, route, group) {
         ["Change/s", growthText(perSecond)],
         [
           "Caught up",
-          total === 0 ? "yes" : isCatchingUp ? `in ${duration((-1000 * total) / perSecond)}` : "–",
+          total === 0 ? caughtUp : isCatchingUp ? `in ${duration((-1000 * total) / perSecond)}` : "–",
           "Estimated from the last 30 seconds",
         ],
         ["Members", count(facts.members_count)],

@@ -5,7 +5,7 @@ import { element, pageHead, show } from "./elements.js";
 import { keepLoaded } from "./figures.js";
 import { count, counted } from "./format.js";
 import { openGroup, stateBadge, typeText } from "./group_page.js";
-import { isInDoubt, lagText, overdueBadge, waitText } from "./lags.js";
+import { isInboxHeldUp, isInDoubt, lagText, troubleBadge, waitText } from "./lags.js";
 import { createLazyCells } from "./lazy_cells.js";
 import { amongVisible } from "./limited_lists.js";
 import { call } from "./request.js";
@@ -18,7 +18,7 @@ const GROUPS_MS = 10_000;
 const LAG_FRESH_MS = 8000;
 const LAGS_AT_ONCE = 4;
 const LAGS_MAX = 200; // the most that the list of lags has
-const SORTED_BY_LAGS = ["State", "Lag", "Oldest"];
+const SORTED_BY_LAGS = ["State", "Lag", "Parked", "Oldest"];
 
 export function open(root, route) {
   const group = route.query.get("group");
@@ -41,7 +41,7 @@ function openList(root, route) {
     summaryCell(
       group,
       (one) =>
-        overdueBadge(one.stuck_count > 0, one.unattended_count > 0) ||
+        troubleBadge(one.stuck_count > 0, one.unattended_count > 0, one.inbox) ||
         stateBadge(group.state, { mayBeStuck: isInDoubt(one.total_lag, one.is_lower_bound) }),
       () => stateBadge(group.state, { mayBeStuck: true }),
     );
@@ -51,8 +51,10 @@ function openList(root, route) {
   const lagsOf = (group) => lags.get(group.consumer_group_id) ?? [];
 
   function stateOrder(group) {
+    if (lagsOf(group).some((one) => one.inbox?.stopped_count > 0)) return "stopped";
     if (lagsOf(group).some((one) => one.is_stuck)) return "stuck";
-    return lagsOf(group).some((one) => one.is_unattended) ? "gone" : group.state.toLowerCase();
+    if (lagsOf(group).some((one) => one.is_unattended)) return "gone";
+    return lagsOf(group).some(isInboxHeldUp) ? "parked" : group.state.toLowerCase();
   }
 
   const table = createTable({
@@ -87,6 +89,15 @@ function openList(root, route) {
         width: "90px",
         order: (group) => lagsOf(group).reduce((sum, one) => (one.lag === null ? sum : sum + one.lag), null),
         hint: "Consumer lag: records that the group has not read yet",
+      },
+      {
+        title: "Parked",
+        cell: (group) => summaryCell(group, (one) => count(one.inbox?.parked_count)),
+        isNumber: true,
+        isWide: true,
+        width: "90px",
+        order: (group) => lagsOf(group).reduce((sum, { inbox }) => (inbox ? sum + inbox.parked_count : sum), null),
+        hint: "Records that wait in the database of an inbox. The lag does not count them",
       },
       {
         title: "Oldest",

@@ -62,16 +62,22 @@ export const isInDoubt = (lag, isLowerBound) => lag === null || Boolean(isLowerB
 /** A topic's or a group's line in a chart of lags. */
 export const seriesOf = (name, one) => ({ name, points: pointsOf(one), isLowerBound: one.is_lower_bound });
 
-/** The mark of a group for which records have waited too long, or false. */
-export function overdueBadge(isStuck, isUnattended) {
-  return isStuck ? badge("stuck", "bad") : Boolean(isUnattended) && badge("gone", "warning");
+/** The mark of a group for which records have waited too long, or whose inbox has set some aside, or else false. */
+export function troubleBadge(isStuck, isUnattended, inbox) {
+  if (inbox?.stopped_count > 0) return badge("stopped", "bad");
+  if (isStuck) return badge("stuck", "bad");
+  if (isUnattended) return badge("gone", "warning");
+  return inbox?.parked_count > 0 && badge("parked", inbox.is_overdue ? "warning" : "");
 }
 
-export const isOverdue = (one) => Boolean(one.is_stuck || one.is_unattended);
+export const isOverdue = (one) => Boolean(one.is_stuck || one.is_unattended || one.inbox?.is_overdue);
+/** Whether records wait that the lag does not count, or that no instance reads. */
+export const isInboxHeldUp = ({ inbox }) => inbox?.parked_count > 0 || inbox?.stopped_count > 0;
 
 function groupCell(one) {
   const link = element("a", { href: groupAddress(one.consumer_group_id) }, one.consumer_group_id);
-  return isOverdue(one) ? element("span", {}, overdueBadge(one.is_stuck, one.is_unattended), " ", link) : link;
+  const mark = troubleBadge(one.is_stuck, one.is_unattended, one.inbox);
+  return mark ? element("span", {}, mark, " ", link) : link;
 }
 
 /** Columns for tables of lags. */

@@ -7,7 +7,7 @@ import { element, pageHead, pane, show } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { atLeast, bytes, count, duration, rate } from "./format.js";
 import { createTroubles, createVerdict, health } from "./health.js";
-import { isFallingBehind, isOverdue, LAG_COLUMNS, missingGroups } from "./lags.js";
+import { isFallingBehind, isInboxHeldUp, isOverdue, LAG_COLUMNS, missingGroups } from "./lags.js";
 import { amongVisible } from "./limited_lists.js";
 import { errorNotice, notice } from "./notices.js";
 import { createQueueTable } from "./queue_states.js";
@@ -236,7 +236,7 @@ function createLaggingGroups() {
   /** Those that are stuck or fall behind come first: a large lag that shrinks needs no help. Unknown ones are listed too. */
   async function load(signal) {
     const answer = await (latest = call("listKraftConsumerLags", { seconds: 600, limit: LAGS_ASKED }, { signal }));
-    const lagging = answer.data.filter(mayLag);
+    const lagging = answer.data.filter((one) => mayLag(one) || isInboxHeldUp(one));
     const queues = lagging.length > 0 ? await call("listKraftShareGroups", {}, { signal }).catch(() => null) : null;
     const listedBelow = new Set(queues?.data.map((one) => one.share_group_id));
     const behind = lagging.filter((one) => !listedBelow.has(one.consumer_group_id));

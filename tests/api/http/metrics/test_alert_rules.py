@@ -21,6 +21,7 @@ STUCK = "kraft_consumer_group_stuck_partitions"
 QUEUE = {"sharegroup": "q", "topic": "t"}
 WITH_OWN_ALERT = {"no_leader", "too_few_in_sync", "under_replicated", "transaction_hangs", "disk_slow", "follower_slow"}
 WITH_OWN_ALERT |= {"certificate_expires", "certificate_expires_notice", "group_stuck", "group_gone"}
+WITH_OWN_ALERT |= {"group_inbox_overdue"}
 
 
 class Story:
@@ -217,6 +218,10 @@ STORIES = {
     "a service is gone": Story("ConsumerGone", minutes=6)
     .add("kraft_consumer_group_unattended_partitions", 1, 1, consumergroup="g", topic="t")
     .condition("group_gone", 1, is_named=False),
+    "an inbox has parked records": Story("InboxOverdue", minutes=6)
+    .add("kraft_consumer_group_inbox_overdue_partitions", 1, 1, consumergroup="g", topic="t")
+    .add("kraft_consumer_group_inbox_overdue_partitions", 0, 1, consumergroup="well", topic="t")
+    .condition("group_inbox_overdue", 1, is_named=False),
     "workers stop": lasting("JobOld", "kraft_share_group_oldest_job_age_seconds", 901, **QUEUE),
     "a paused queue has old jobs": paused_queue(retention_s=7200, age_s=3600),
     "a paused queue keeps its jobs for ever": paused_queue(retention_s=float("inf"), age_s=10**8),

@@ -264,6 +264,8 @@ async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
         "kraft_consumer_group_stuck_partitions",
         "kraft_consumer_group_unattended_partitions",
     }  # no group is stuck
+    inbox_figures = ("parked_records", "stopped_partitions", "overdue_partitions")
+    served |= {f"kraft_consumer_group_inbox_{figure}" for figure in inbox_figures}  # no group is an inbox's
     served |= {f"{REQUESTS}_totaltimems", f"{REQUESTS}_errors_total"}  # no Kafka client has asked
     served |= {"kraft_store_checkpoint_age_seconds", "kraft_store_checkpoint_interval_seconds"}  # there is no store
     served |= set(WORKER_METRICS)

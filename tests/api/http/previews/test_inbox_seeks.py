@@ -34,7 +34,14 @@ async def about_inboxes(site, group, body):
 async def test_every_kind_of_seek_of_an_inboxes_group_names_the_inboxes_commands(site):
     await site.commit("plain", 1, metadata='{"kraft_inbox": "not really"}')
     unmoved = {"topic_name": "t", "partition_id": 0, "offset": 1, "skipped_count": 0, "replayed_count": 0}
-    seeks = [{"to": "earliest"}, {"to": "latest"}, {"shift": -1}, {"offset": 2}, {"timestamp": 0}, {"offsets": [unmoved]}]
+    seeks = [
+        {"to": "earliest"},
+        {"to": "latest"},
+        {"shift": -1},
+        {"offset": 2},
+        {"timestamp": 0},
+        {"offsets": [unmoved]},
+    ]
     for seek in seeks:
         (found,) = await about_inboxes(site, "billing", seek)
         assert "`kraft inbox resume --at group` or `--at stored`" in found["sentence"]
