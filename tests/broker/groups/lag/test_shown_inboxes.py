@@ -7,7 +7,7 @@ import pytest
 
 from api.http.groups import topic_lags
 from tests.broker.groups.lag.inbox_marks import mark
-from tests.broker.groups.lag.test_watch import scene
+from tests.broker.groups.lag.scene import scene
 from tests.cli.backups.conftest import kraft
 
 __all__ = ["kraft", "scene"]
