@@ -6,12 +6,7 @@ snapshots that the others can read. An operator raises the version when all node
 A cluster below `LOWEST_SERVED_VERSION` is raised to that version by its starting nodes, and does nothing else before.
 """
 
-from typing import Final, TypeVar
-
-from msgspec import structs
-
-from metadata import features
-from metadata.answers import AdminAnswer, Done, Refused
+from metadata.answers import AdminAnswer, Done
 from metadata.commands import Command, SetMetadataVersion, SetTransactionVersion
 from metadata.image import (
     FIRST_METADATA_VERSION,
@@ -27,17 +22,6 @@ from metadata.requests import (
     UnregisterBrokerRequest,
 )
 from wire.errors import ErrorCode, RefusedError
-
-FIRST_ERROR_CODES: Final = frozenset(
-    {*range(-1, 29), 31, 32, *range(35, 48), 56, 57, 59, *range(68, 73), *range(74, 88), 89, 95, *range(100, 105), 106}
-    | {107, 114, 115}
-)
-"""The error codes that a node of metadata version 1 can read.
-
-Such a node stops when it reads any other code. Later nodes treat a code that they do not know as an unknown error.
-"""
-
-_Answer = TypeVar("_Answer", bound=AdminAnswer)
 
 
 def supported_version(image: Image) -> int:
@@ -61,8 +45,9 @@ def floor_obstacle(image: Image) -> str | None:
         return None
     return (
         f"the cluster needs metadata version {LOWEST_SERVED_VERSION}, and {behind} last ran a release that can't read "
-        "it: start all nodes with this release. If a node is gone for good, start an empty one with its "
-        "server.properties: `kraft node -c FILE --format`"
+        "it: start all nodes with this release, and they raise the version. To avoid that downtime, upgrade to 0.17.0 "
+        "first. If a node is gone for good, start an empty one with its server.properties: "
+        "`kraft node -c FILE --format`"
     )
 
 
@@ -92,16 +77,6 @@ def check_controller(image: Image, request: AdminRequest, controller_id: int) ->
             raise _behind(image, request.version)
     elif readable < request.METADATA_VERSION:
         raise _needs(image, request.METADATA_VERSION)
-
-
-def readable_answer(answer: _Answer, version: int) -> _Answer:
-    """Return the answer in a form that a node which supports metadata `version` can read.
-
-    For version 1, a refusal with a code outside `FIRST_ERROR_CODES` gets INVALID_REQUEST, and keeps its message.
-    """
-    if version >= features.UNKNOWN_ERROR_CODES or not isinstance(answer, Refused) or answer.code in FIRST_ERROR_CODES:
-        return answer
-    return structs.replace(answer, code=ErrorCode.INVALID_REQUEST)
 
 
 def decide_version(request: SetMetadataVersionRequest, image: Image, *, secret: bytes) -> Command | AdminAnswer:

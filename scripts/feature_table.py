@@ -8,6 +8,7 @@ PROJECT: Final = Path(__file__).resolve().parent.parent
 SOURCE: Final = PROJECT / "metadata" / "features.py"
 PAGE: Final = PROJECT / "docs" / "operate" / "upgrade.md"
 HEAD: Final = "| metadata version | release | features |\n|---|---|---|\n"
+NO_TABLE: Final = "No feature of this release waits for a metadata version.\n"
 FEATURE: Final = re.compile(r'^\w+: Final = (\d+).*(?:\n"""(.+))?', re.MULTILINE)
 """Matches a feature's version, and the first line of its docstring if it has one."""
 
@@ -30,8 +31,10 @@ def filled() -> str:
     """Return the page as it should be."""
     served = SOURCE.read_text(encoding="utf-8").partition("\n# ---- earlier releases")[0]
     _, *sections = served.split("\n# ---- release ")
-    before, after = re.split(re.escape(HEAD) + r"(?:.+\n)*", PAGE.read_text(encoding="utf-8"))
-    return "".join([before, HEAD, *map(_row, sections), after])
+    table = HEAD + "".join(map(_row, sections)) if sections else NO_TABLE
+    present_table = rf"{re.escape(HEAD)}(?:.+\n)*|{re.escape(NO_TABLE)}"
+    before, after = re.split(present_table, PAGE.read_text(encoding="utf-8"))
+    return before + table + after
 
 
 if __name__ == "__main__":

@@ -33,7 +33,7 @@ class ListAllOffsets(BrokerCall[CoordinatedOffsets], frozen=True, omit_defaults=
     """Asks a broker for the offsets of all groups that it coordinates."""
 
     topic: tuple[str, UUID] | None = None
-    """Only the offsets in the topic with this name and id. It needs metadata version 16."""
+    """Only the offsets in the topic with this name and id."""
 
 
 async def list_coordinated_offsets(groups: GroupHost, call: ListAllOffsets) -> CoordinatedOffsets:

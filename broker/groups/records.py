@@ -113,7 +113,7 @@ class DepartureValue(Message, frozen=True):
 
 
 class GoneServiceKey(Message, frozen=True):
-    """Names a service without members, so that a restart of all nodes keeps its notice (G8, metadata version 17).
+    """Names a service without members, so that a restart of all nodes keeps its notice (G8).
 
     The record outlasts the group, which expires if it is empty and has no commit. `lag/watch.py` writes and deletes it.
     """

@@ -33,7 +33,7 @@ class Stored(Struct, frozen=True, array_like=True):
     missed_count: int
     """Or `DUPLICATE`, or `OUTDATED`."""
     value_digest: str | None = None
-    """For the reference of a schedule with a deduplication id (metadata version 17). Older nodes skip it."""
+    """For the reference of a schedule with a deduplication id."""
 
     @property
     def is_duplicate(self) -> bool:
@@ -79,7 +79,7 @@ class FollowedJob(NamedTuple):
 
 
 class FollowScheduledJob(BrokerCall[FollowedJob], frozen=True):
-    """Says what has become of the schedule of a job's reference (metadata version 16)."""
+    """Says what has become of the schedule of a job's reference."""
 
     shard: int
     topic_id: UUID
@@ -91,13 +91,13 @@ class FollowScheduledJob(BrokerCall[FollowedJob], frozen=True):
 
 
 class FollowUniqueJob(FollowScheduledJob, frozen=True):
-    """Asks the same for a reference that has the digest of the job's value (metadata version 17)."""
+    """Asks the same for a reference that has the digest of the job's value."""
 
     value_digest: str
 
 
 class FreeDeduplicationId(BrokerCall[None], frozen=True):
-    """Frees the deduplication id of a written job, unless a later job holds it (metadata version 17)."""
+    """Frees the deduplication id of a written job, unless a later job holds it."""
 
     shard: int
     topic_id: UUID

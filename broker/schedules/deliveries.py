@@ -53,7 +53,6 @@ from broker.schedules.timetable import WHOLE_TOPIC, Cause
 from broker.schedules.timing import Occurrence, occurrence
 from broker.steps import Pace
 from kraft_log.core.partitioner import partition_for_key
-from metadata import features
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
 from metadata.topic_configs import MIRROR_SOURCE
@@ -366,10 +365,8 @@ class Deliveries:
             await self._postpone(topic_id, failed, failure)
         # The valid records of a refused batch stay due, so the next round writes them without the invalid ones.
         pace = Pace()
-        may_quote_records = self._node.image.cluster_metadata_version < features.CODED_REFUSALS
         for index, message in invalid:
-            reason = message.partition(": ")[0] if may_quote_records else message
-            self._postpone_one(topic_id, some.due[index].digest, reason, Cause.RECORD)
+            self._postpone_one(topic_id, some.due[index].digest, message, Cause.RECORD)
             await pace.pause_if_due()
 
     async def _resume(self, intent: Intent, some: DueRecords, batch_ms: int) -> None:

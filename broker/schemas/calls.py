@@ -11,11 +11,9 @@ from msgspec import UNSET, Struct, UnsetType
 
 from broker.calls.messages import BrokerCall
 from broker.errors import RegistryRefusalError
-from metadata import features
 from schemas.copies import RegistryPart
 from schemas.errors import Code, RegistryError
 from schemas.model import Definition, Level, Mode, SchemaSource, StoredSchema, StoredVersion, SubjectSettings
-from wire.errors import ErrorCode, RefusedError
 
 ANSWER_S: Final = 20.0
 """The time within which the coordinator answers every call, if need be with a timeout error."""
@@ -123,7 +121,7 @@ class CheckSchema(BrokerCall[list[str]], frozen=True):
     """Schemas that are not registered yet, by subject. A reference to such a subject's `LATEST` means its draft."""
     origin: Origin | None = None
     level: Level | UnsetType = UNSET
-    """The level to check by, in place of the subject's. A coordinator that does not know the field ignores it."""
+    """The level to check by, in place of the subject's."""
 
 
 class GetSubjectSettings(BrokerCall[tuple[SubjectSettings, SubjectSettings]], frozen=True):
@@ -158,11 +156,7 @@ class RegisterSchema(BrokerCall[Registered], frozen=True):
     """The id that the schema must get, which only the mode IMPORT allows. `guid` may give its GUID too, as text."""
     guid: str | None = None
     has_empty_metadata: bool = False
-    """Whether the client has sent empty metadata, so that the version must not inherit the last version's metadata.
-
-    `source` can't carry this, because a coordinator of an older release would make the empty metadata part of the
-    fingerprint.
-    """
+    """Whether the client has sent empty metadata, so that the version must not inherit the last version's metadata."""
     origin: Origin | None = None
 
 
@@ -225,17 +219,12 @@ ADDING_CALLS: Final = (RegisterSchema, SetSubjectLevel, SetSubjectNormalize, Set
 
 
 @contextmanager
-def refusals_as_sent(metadata_version: int) -> Iterator[None]:
-    """Turn a RegistryError into a RefusedError, which can be sent to another broker.
-
-    Below `CODED_REFUSALS`, the registry's code begins the message, because the receiver may not know its field.
-    """
+def refusals_as_sent() -> Iterator[None]:
+    """Turn a RegistryError into a RefusedError, which can be sent to another broker."""
     try:
         yield
     except RegistryError as error:
-        if metadata_version >= features.CODED_REFUSALS:
-            raise RegistryRefusalError(error.code.value, error.message) from None
-        raise RefusedError(ErrorCode.POLICY_VIOLATION, f"{error.code.value} {error.message}") from None
+        raise RegistryRefusalError(error.code.value, error.message) from None
 
 
 @contextmanager
@@ -245,8 +234,3 @@ def refusals_as_received() -> Iterator[None]:
         yield
     except RegistryRefusalError as refused:
         raise RegistryError(Code(refused.registry_code), refused.message) from None
-    except RefusedError as refused:
-        if refused.code is not ErrorCode.POLICY_VIOLATION:
-            raise
-        code, _, message = refused.message.partition(" ")
-        raise RegistryError(Code(int(code)), message) from None

@@ -23,7 +23,7 @@ OPEN_WAIT_S: Final = 2.0
 PERMIT_MS: Final = 500
 """How long a leader may use a permit of a queue with a rate limit."""
 CANCEL_REQUESTED: Final = -2
-"""The code of an `Unsettled` that only tells the worker of a renewed job to end it (metadata version 16)."""
+"""The code of an `Unsettled` that only tells the worker of a renewed job to end it."""
 
 # ---- to the coordinator
 
@@ -228,7 +228,7 @@ class AcquireJobs(BrokerCall[Acquisition], frozen=True, array_like=True):
     renews_first: bool = False
     """Whether the worker renews each lock before it begins the job."""
     request_id: int | None = None
-    """The number that the locks get, so that `GiveBackRequests` finds them (metadata version 16)."""
+    """The number that the locks get, so that `GiveBackRequests` finds them."""
 
 
 class Settlement(NamedTuple):
@@ -279,7 +279,7 @@ class GiveBackJobs(BrokerCall[None], frozen=True, array_like=True):
 
 
 class GiveBackRequests(BrokerCall[None], frozen=True, array_like=True):
-    """Ask a leader to undo the acquires with these ids, whose responses were lost (metadata version 16).
+    """Ask a leader to undo the acquires with these ids, whose responses were lost.
 
     The answer comes when that is stored. The call is refused if it has failed for any of the partitions.
     """
@@ -335,7 +335,7 @@ class LetterAction(IntEnum):
     COUNT = 3
     """Like `LOOK`, but without checking that the job's record is still there."""
     FIND = 4
-    """Like `LOOK`, but a letter counts as cleared if its job may have had another end since (metadata version 17)."""
+    """Like `LOOK`, but a letter counts as cleared if its job may have had another end since."""
 
 
 class LetterFate(IntEnum):
@@ -362,7 +362,7 @@ class LetterFate(IntEnum):
     COMPACTED = 10
     NO_TRUE_COPY = 11
     DOUBTFUL = 12
-    """The job has ended again after a replay, and the queue has forgotten how (metadata version 17)."""
+    """The job has ended again after a replay, and the queue has forgotten how."""
 
 
 class LetterClaim(NamedTuple):
@@ -419,7 +419,6 @@ class ReadLetterContents(BrokerCall[tuple[LetterPage, dict[int, LetterContent]]]
 JobState: TypeAlias = Literal[
     "running", "dying", "waiting", "delayed", "finished", "gone", "unwritten", "dead", "discarded", "unknown"
 ]
-"""The last three states exist from metadata version 17 on. Until then, such jobs are `finished` or `gone`."""
 CANCELLED_AHEAD: Final = "it is cancelled, and gets its dead letter when the queue reaches it"
 """The note of a dying job that an operator has cancelled before the queue has reached it."""
 
@@ -515,10 +514,10 @@ class CheckLetterCopy(BrokerCall[LetterFate], frozen=True, array_like=True):
 
 
 class BeginResend(CheckLetterCopy, frozen=True, array_like=True):
-    """Ask the same, and have the leader store that the job is resent before it says yes (metadata version 17)."""
+    """Ask the same, and have the leader store that the job is resent before it says yes."""
 
 
-# ---- over the record link: references of jobs (metadata version 16)
+# ---- over the record link: references of jobs
 
 
 class RefReport(Struct, frozen=True, array_like=True):

@@ -50,7 +50,7 @@ from metadata.access.quota_rules import ANY
 from metadata.group_configs import DEAD_LETTER_TOPIC
 
 PLAIN_RANGES_MAX: Final = 22_000
-"""The most ranges of jobs that fit into a request as objects. Only waiting retries make more (metadata version 16)."""
+"""The most ranges of jobs that fit into a request as objects. Only waiting retries make more."""
 KNOWN_SECTIONS: Final = frozenset({SCHEMAS, SCHEDULES, GROUP_SETTINGS})
 ENTRIES_AT_ONCE: Final = 1_000
 _REFUSALS: Final = frozenset({400, 404, 409, 413, 422})

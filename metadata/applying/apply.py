@@ -61,7 +61,6 @@ from metadata.commands import (
 )
 from metadata.delta import NOTHING, Delta
 from metadata.image import CommandId, Image
-from metadata.versions import readable_answer
 from wire.errors import ErrorCode, RefusedError
 
 INITIAL_TRANSACTION_VERSION: Final = 2
@@ -87,9 +86,6 @@ def apply(image: Image, index: int, proposal: Proposal) -> ApplyResult:
         applied = _HANDLERS[type(proposal.command)](image, index, proposal.command)
     except RefusedError as error:
         applied = ApplyResult(image, NOTHING, Refused.of(error, index=index))
-    # The answer is stored in the image and its snapshots, which every node of this metadata version must read.
-    if (answer := readable_answer(applied.answer, image.cluster_metadata_version)) is not applied.answer:
-        applied = applied._replace(answer=answer)
     after = structs.replace(applied.image, applied_index=index)
     if command_id is not None:
         after = _remember(after, command_id, applied.answer)

@@ -37,7 +37,7 @@ ANSWERED_UP_TO_A_LIMIT = """
     /consumers/{group}/instances/{instance}/assignments /consumers/{group}/instances/{instance}/offsets
     /share-groups/{group}/records:acquire /share-groups/{group}/records:acknowledge
     /share-groups/{group}/dead-letters /share-groups/{group}/dead-letters:retry /share-groups/{group}/jobs
-    /share-groups/{group}/jobs:run-now /trim-preview /changes:preview
+    /share-groups/{group}/jobs:run-now /changes:preview
     /schemas /schemas/ids/{schema_id} /schemas/guids/{guid} /subjects/{subject} /subjects/{subject}/metadata
     /subjects/{subject}/versions /subjects/{subject}/versions/{version} /schemas:export /topics/{topic}/records:encode
     /subjects/{subject}/versions/{version}/referencedby /compatibility/subjects/{subject}/versions

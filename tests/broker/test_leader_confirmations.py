@@ -16,7 +16,6 @@ from broker.producer import Producer
 from broker.schemas.calls import GetSchemas, ListSubjects
 from broker.transactions.calls import AddPartitions, AwaitEnd, EndTransaction, InitProducer
 from broker.transactions.transaction import TransactionPartition
-from metadata import features
 from metadata.commands import FenceBroker, Proposal
 from metadata.requests import ConfigChange, CreateTopicRequest
 from tests.api.kafka.harness.group_requests import commit, coordinator, joining
@@ -54,7 +53,7 @@ async def cluster(tmp_path, monkeypatch):
     monkeypatch.setattr("api.http.backups.batches.WAIT_S", 0.0)
     async with RealCluster(tmp_path, 3, SETTINGS, http=HttpSettings(leader_wait_s=0.0)) as made:
         nodes = made.running_nodes
-        await until(lambda: all(node.image.cluster_metadata_version >= features.FAST_FAILOVER for node in nodes))
+        await until(lambda: all(node.image.is_served for node in nodes))
         made.old, made.new, made.controller = sorted(made.nodes, key=lambda member: member.node.quorum.is_leader)
         replicas = (tuple(member.node.broker_id for member in (made.old, made.new, made.controller)),)
         for name in ("t", "copy", *INTERNAL):

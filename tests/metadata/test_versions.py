@@ -21,7 +21,7 @@ from metadata.requests import (
     SetTransactionVersionRequest,
     UnregisterBrokerRequest,
 )
-from metadata.versions import FIRST_ERROR_CODES, check_served, readable_answer
+from metadata.versions import check_served
 from tests.metadata.harness.world import CLUSTER_ID, World, an_id
 from wire.errors import ErrorCode, RefusedError
 
@@ -175,13 +175,6 @@ def test_the_transaction_version_falls_and_rises_and_survives_a_snapshot():
             world.ask(SetTransactionVersionRequest(version=level))
 
 
-def test_an_old_node_can_read_every_refusal():
-    new = Refused(index=1, code=ErrorCode.RESOURCE_NOT_FOUND, message="no user alice")
-    assert new.code not in FIRST_ERROR_CODES
-    assert readable_answer(new, 1) == Refused(index=1, code=ErrorCode.INVALID_REQUEST, message="no user alice")
-    assert readable_answer(new, 2) == new
-
-
 def test_a_refusal_of_a_newer_release_can_be_read():
     data = codec.encode_answer(Refused(index=1, code=ErrorCode.NONE, message="too new"))
     newer = data.replace(b"\xa4code\x00", b"\xa4code\xcd\x27\x0f")
@@ -263,19 +256,19 @@ def test_only_a_cluster_that_this_release_forms_gets_the_shorter_session(formed_
 
 
 def test_a_new_cluster_with_a_node_of_the_last_release_gets_the_version_of_that_node():
-    world = World(brokers=2, releases={2: 16})
+    world = World(brokers=2, releases={2: 17})
     world.upgrade()
-    assert (world.image.cluster_metadata_version, world.image.first_voters_count) == (16, 1)
+    assert (world.image.cluster_metadata_version, world.image.first_voters_count) == (17, 1)
 
 
-def test_below_version_16_only_the_raise_and_the_removal_of_a_broker_are_allowed():
-    world = World(brokers=2, releases={2: 15})
+def test_below_version_17_only_the_raise_and_the_removal_of_a_broker_are_allowed():
+    world = World(brokers=2, releases={2: 16})
     with pytest.raises(RefusedError, match="broker 2 last ran a release that can't read it"):
         check_served(world.image, SetTransactionVersionRequest(version=1))
     check_served(world.image, UnregisterBrokerRequest(broker_id=2))
     world.releases = {}
     world.start(2, incarnation=2)
-    for version in (15, 16):
+    for version in (16, 17):
         with pytest.raises(RefusedError, match="raising its metadata version: try again"):
             check_served(world.image, SetTransactionVersionRequest(version=1))
         check_served(world.image, SetMetadataVersionRequest(version=version))

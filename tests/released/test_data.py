@@ -147,7 +147,7 @@ def test_every_record_is_there(released):
 
 def test_s37_a_cluster_of_any_release_is_raised_to_the_version_whose_retention_waits(released):
     stored_version = released.number - 1  # of the formats that need no raise
-    assert json.loads(released.kraft("cluster", "version", "--format", "json"))["version"] == max(16, stored_version)
+    assert json.loads(released.kraft("cluster", "version", "--format", "json"))["version"] == max(17, stored_version)
 
 
 def assert_records_are_whole(released: Released, names: list[str]) -> None:

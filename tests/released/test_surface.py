@@ -28,6 +28,21 @@ from wire.messages.metadata import MetadataRequest
 
 SURFACE = json.loads(Path(__file__).with_name("surface-18.json").read_text(encoding="utf-8"))
 """What the previous release offered. It includes what all earlier releases offered."""
+REMOVED_ROUTES = {
+    ("GET", "/v3/clusters/{cluster_id}/retention-preview"),
+    ("GET", "/v3/clusters/{cluster_id}/topics/{topic}/retention-preview"),
+    ("POST", "/v3/clusters/{cluster_id}/trim-preview"),
+}
+"""These routes and the following names of the client are gone on purpose, with a step in the changelog."""
+REMOVED_NAMES = {
+    "Client.api.preview_cluster_retention",
+    "Client.api.preview_topic_retention",
+    "Client.api.preview_trim",
+    "api_types.JobLosses",
+    "api_types.PlannedTrim",
+    "api_types.PlannedTrims",
+    "api_types.RetentionPreview",
+}
 
 
 def options(command: click.Command, context: click.Context, path: str = "") -> dict[str, set[str]]:
@@ -59,7 +74,7 @@ def test_every_route_is_served():
     from api.http.routes import routes  # noqa: PLC0415 - aiohttp takes a good part of a second
 
     served = {(route.method, route.path) for route in routes()}
-    assert {tuple(route) for route in SURFACE["routes"]} - served == set()
+    assert {tuple(route) for route in SURFACE["routes"]} - served == REMOVED_ROUTES
 
 
 def test_every_kafka_api_is_served_in_its_versions():
@@ -100,6 +115,8 @@ def test_every_fixture_and_function_for_tests_takes_its_arguments(name, paramete
 def test_every_name_of_the_python_client_takes_its_arguments_in_their_order():
     changed = {}
     for name, parameters in SURFACE["client"].items():
+        if name in REMOVED_NAMES:
+            continue
         found = operator.attrgetter(name.replace("Client.api.", "api.Api."))(kraft_log)
         # Users call neither the constructor of `Client.api` nor that of a TypedDict, which has no signature.
         if parameters and name != "Client.api" and not typing.is_typeddict(found):

@@ -253,18 +253,17 @@ async def _count_cancelled(node: Node, usage: Usage, proposal: Replaying, deadli
     queue = usage.queues[proposal.group_id]
     present = _starts_of(queue)
     forgotten = {(each.topic_id, each.partition): each for each in queue.forgotten_cancels or ()}
-    suspects = present if queue.forgotten_cancels is None else forgotten
     jobs_count = 0
     pace = Pace()
     for topic, index in _moving(node, usage, proposal):
         await pace.pause_if_due()
-        if (key := (topic.topic_id, index)) not in suspects:
+        if (key := (topic.topic_id, index)) not in forgotten:
             continue
         old_offset = present.get(key, 0)
         new_offset = await _new_offset(proposal, topic, index, old_offset, deadline_s) or 0
         if new_offset >= old_offset and not proposal.is_forced:
             continue
-        if key not in forgotten or not may_describe_topic(topic.name):
+        if not may_describe_topic(topic.name):
             return None
         first_offset = max(new_offset, usage.bounds[key].start_offset if key in usage.bounds else 0)
         jobs_count += min(forgotten[key].jobs_count, max(0, forgotten[key].end_offset - first_offset))

@@ -159,8 +159,7 @@ async def get_schedule(request: web.Request, topic: Topic) -> ScheduleWithRecord
         raise ApiError(404, NOT_FOUND, message)
     schedule = pending.schedule
     request_bytes().reserve_answer(2 * pending.size_bytes)
-    image = context_of(request).node.image
-    ref = ref_of_schedule(image, topic.name, schedule_id, schedule.due_ms, schedule.value)
+    ref = ref_of_schedule(topic.name, schedule_id, schedule.due_ms, schedule.value)
     return ScheduleWithRecord(
         **_fields_of(Links(request), topic, pending),
         next_times=[date_time(time_ms) or "" for time_ms in next_times(schedule.timing, schedule.due_ms)],

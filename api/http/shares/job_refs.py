@@ -31,10 +31,8 @@ from broker.schedules.records import DUE_HEADER, ID_HEADER
 from broker.shares.calls import CancelRef, FindJob, FindRef, RefReport, SearchRecords
 from broker.shares.dead_letters import HEADER_PREFIX, earliest_letter_ms
 from kraft_log.core.queues.ref_texts import ScheduledJob, UnplacedJob, WrittenJob, parse_ref
-from metadata import features
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
-from metadata.versions import check_version
 
 USUAL_DELAY_MS: Final = 5_000
 """How long after its time a schedule's record is looked for first, in all partitions, before the rest of their logs."""
@@ -216,10 +214,7 @@ class _Trail:
     async def _scheduled(self, topic: Topic, job: ScheduledJob) -> JobStateData:
         if self._cancels:  # all readers of the topic lose the record
             client_rights().require(WRITE_TOPIC[0], topic.name)
-        node = self._received.context.node
-        if job.digest is not None:
-            check_version(node.image, features.FREED_DEDUPLICATION_IDS, "this reference")
-        schedules = node.coordinators.schedules.client
+        schedules = self._received.context.node.coordinators.schedules.client
         fate, due_ms = await schedules.follow_job(topic, job, cancels=self._cancels)
         cancelled = structs.replace(self._without_place("finished", "it was cancelled"), is_cancelled=True)
         if fate == "pending":
@@ -234,8 +229,7 @@ class _Trail:
             if match.may_be_copy and (self._cancels or not is_settled):
                 found = await self._with_other_copies(topic, headers, due_ms, match, found)
             # A repeated cancel does this too, because the first one may have failed between its two steps.
-            has_ended = self._cancels and found.is_cancelled and found.state != "running"
-            if has_ended and node.image.cluster_metadata_version >= features.FREED_DEDUPLICATION_IDS:
+            if self._cancels and found.is_cancelled and found.state != "running":
                 await schedules.free_deduplication_id(topic, job.schedule_id, due_ms, match.digest)
             return found
         if fate == "cancelled":

@@ -23,7 +23,6 @@ from api.http.routing.route import SecondCopy
 from api.http.shares.dead_letters import PROBLEMS
 from api.http.shares.partition_calls import at_queue_coordinator, call_leader, find_partitions
 from broker.shares.calls import BeginResend, CheckLetterCopy, LetterClaim, LetterFate
-from metadata import features
 from wire.records import encode_headers, varint
 
 
@@ -72,9 +71,7 @@ async def post_check_copy(received: GroupRequest, body: LetterCopy) -> CopyCheck
     (partition,) = find_partitions(received, [(body.topic_name, body.partition_id)])
     parts = [varint(-1) if part is None else varint(len(part)) + part for part in (body.key, body.value)]
     fields = b"".join([*parts, encode_headers([(header.name, header.value) for header in body.headers])])
-    has_version = received.context.node.image.cluster_metadata_version >= features.KNOWN_OUTCOMES
-    is_write = body.begins_resend and has_version
-    kind = BeginResend if is_write else CheckLetterCopy
+    kind = BeginResend if body.begins_resend else CheckLetterCopy
     call = kind(received.group_id, partition, LetterClaim(body.offset, body.seal), fields)
-    fate = await call_leader(received.context, partition, call, is_write=is_write)
+    fate = await call_leader(received.context, partition, call, is_write=body.begins_resend)
     return CopyCheck(problem=None if fate is LetterFate.WAITING else PROBLEMS[fate])

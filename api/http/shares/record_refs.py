@@ -14,9 +14,8 @@ from api.http.reads.leader_reads import FetchQuery, fetch_batches
 from api.http.shares.job_refs import state_of
 from broker.schedules.records import DUE_HEADER, ID_HEADER
 from kraft_log.core.queues.ref_texts import SCHEDULE_ID, scheduled_ref, value_digest, written_ref
-from metadata import features
 from metadata.access.acls import Operation, ResourceType
-from metadata.image import Image, Topic
+from metadata.image import Topic
 from wire.records import Record
 
 DUE_DIGITS_MAX: Final = 15
@@ -29,12 +28,11 @@ class RecordRef(NamedTuple):
     """The time for which a schedule has written the record."""
 
 
-def ref_of_schedule(image: Image, topic: str, schedule_id: str, due_ms: int, value: bytes | None) -> str | None:
+def ref_of_schedule(topic: str, schedule_id: str, due_ms: int, value: bytes | None) -> str | None:
     """Return the reference of a schedule's job, or None if a reference can't have this id."""
     if not SCHEDULE_ID.fullmatch(schedule_id):
         return None
-    has_digest = image.cluster_metadata_version >= features.FREED_DEDUPLICATION_IDS
-    return scheduled_ref(topic, due_ms, schedule_id, value_digest(value) if has_digest else None)
+    return scheduled_ref(topic, due_ms, schedule_id, value_digest(value))
 
 
 async def ref_at(received: GroupRequest, topic: Topic, partition: int, offset: int) -> RecordRef:
@@ -43,10 +41,9 @@ async def ref_at(received: GroupRequest, topic: Topic, partition: int, offset: i
     A schedule's job gets the scheduled form, because only a cancel by that form frees a deduplication id. That cancel
     needs the permission to write, so other clients get the form with the offset.
     """
-    image = received.context.node.image
     rights = client_rights()
     may_read = rights.may(Operation.READ, ResourceType.TOPIC, topic.name)  # the digest would confirm a guessed value
-    if not may_read or image.cluster_metadata_version < features.JOB_REFERENCES:
+    if not may_read:
         return RecordRef()
     if (record := await _read(received, topic, partition, offset)) is None:
         return RecordRef()
@@ -54,7 +51,7 @@ async def ref_at(received: GroupRequest, topic: Topic, partition: int, offset: i
     if (origin := _schedule_of(record)) is None:
         return RecordRef(written)
     schedule_id, due_ms = origin
-    scheduled = ref_of_schedule(image, topic.name, schedule_id, due_ms, record.value)
+    scheduled = ref_of_schedule(topic.name, schedule_id, due_ms, record.value)
     if scheduled is None or not rights.may(Operation.WRITE, ResourceType.TOPIC, topic.name):
         return RecordRef(written, due_ms)
     # A copy of a record has its headers too, and then the scheduled form names the original.

@@ -36,8 +36,8 @@ class PresenceCopy(Struct, frozen=True, array_like=True, gc=False):
     reported_ms: int | None
     last_topics: list[str]
     subscribed_at_ms: dict[str, int]
-    starts: list[tuple[UUID, int, int]]
-    """It is never read, and only keeps its place in the array."""
+    starts: list[tuple[UUID, int, int]] = []
+    """It is never read. It is sent and stored only because the previous release refuses a shorter array."""
 
 
 class Presence:
@@ -159,7 +159,6 @@ class Presence:
             reported_ms=None if self._reported_ms is None else round(self._reported_ms - now_ms),
             last_topics=list(self.last_topics),
             subscribed_at_ms=self._subscribed_at_ms,
-            starts=[],
         )
 
     def restore(self, copy: PresenceCopy, copied_ms: float) -> None:

@@ -31,7 +31,6 @@ from broker.groups.records import GoneServiceValue
 from broker.health.conditions import Condition, Finding
 from broker.health.uncommitted_groups import UncommittedGroups
 from broker.steps import Pace, sort
-from metadata import features
 from runtime.background.backoff import wait_for_event
 from wire.errors import RefusedError
 
@@ -222,8 +221,6 @@ class LagWatch:
 
     async def _store_gone_services(self, observed: list[tuple[GroupShard, str, WatchedGroup]], pace: Pace) -> None:
         """Store each service that is gone when its state changes, and delete the copies of all other groups."""
-        if self._node.image.cluster_metadata_version < features.STORED_SERVICES:
-            return
         gone_ids = set()
         for shard, group_id, watched in observed:
             if (state := watched.gone_state(stuck_timeout_ms(group_id, self._node.image))) is not None:

@@ -81,8 +81,7 @@ def _without_record(queue: Queue, offset: int) -> JobReport:
 
 
 def _may_be_dead(queue: Queue, offset: int) -> bool:
-    endings = queue.core.endings
-    if endings.has_begun and (ending := endings.at(offset)) is not Ending.UNKNOWN:
+    if (ending := queue.core.endings.at(offset)) is not Ending.UNKNOWN:
         if ending not in ENDINGS_WITHOUT_LETTER:
             return ending is Ending.DEAD
         return any(NOT_REPLAYED < letters.replayed_from <= offset for letters in queue.letters.waiting)

@@ -111,19 +111,15 @@ def report_job(queue: Queue, offset: int, now_ms: float) -> JobReport:
         return JobReport(*position, "finished", note=CANCELLED_NOTE)
     if cancel is CancelKind.REJECTED:
         return JobReport(*position, "dying", 0, reason=queue.letters.reason(offset), note=CANCELLED_AHEAD)
-    if offset < core.next_offset and core.endings.has_begun:
-        return report_ending(queue, offset)
     if offset < core.next_offset:
-        ends = "dropped, " * bool(core.dropped_count) + "cancelled, " * bool(core.cancelled_count)
-        note = f"it was accepted, {ends}skipped by the group's start or a seek, or its dead letter was discarded"
-        return JobReport(*position, "finished", note=note)
+        return report_ending(queue, offset)
     if queue.settings.committed_only and offset >= queue.replica.log.last_stable_offset:
         return JobReport(*position, "waiting", 0, note="it is in or behind a transaction that is still open")
     return JobReport(*position, "waiting", 0, note=_obstacle(queue, offset))
 
 
 def report_ending(queue: Queue, offset: int) -> JobReport:
-    """Return the state of a job that has ended without a cancel, in a queue that records its endings (Q11)."""
+    """Return the state of a job that has ended without a cancel (Q11)."""
     state, note = _ENDINGS[queue.core.endings.at(offset)]
     return JobReport(queue.partition, offset, state, note=note)
 

@@ -73,7 +73,7 @@ class ListNeeds(BrokerCall[Needs], frozen=True):
 
 
 class HasWaitingLetters(BrokerCall[bool], frozen=True):
-    """Asks a queue's coordinator whether its dead letters wait in this topic. It needs metadata version 16."""
+    """Asks a queue's coordinator whether its dead letters wait in this topic."""
 
     group_id: str
     topic_id: UUID

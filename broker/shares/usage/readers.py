@@ -16,7 +16,6 @@ from broker.groups.offsets import PartitionLags
 from broker.groups.share.settings import Presets
 from broker.shares.context import ShareContext
 from broker.steps import Pace
-from metadata import features
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
@@ -69,7 +68,7 @@ class ReadingQueue(Struct, frozen=True, omit_defaults=True):
     """The asked topics from which the queue takes jobs, or all its topics if the queue itself was asked for."""
     partitions: list[JobProgress]
     forgotten_cancels: list[ForgottenCancels] | None = None
-    """Only if the queue itself was asked for, and from metadata version 17 on."""
+    """Only if the queue itself was asked for."""
 
 
 class ReadingGroup(Struct, frozen=True):
@@ -166,7 +165,6 @@ def _describe(
 ) -> ReadingQueue:
     is_named = queue.group_id in call.group_ids
     asked = [view for view in views if is_named or view.partition.topic_id in call.topic_ids]
-    tells_cancels = is_named and context.node.image.cluster_metadata_version >= features.KNOWN_OUTCOMES
     return ReadingQueue(
         group_id=queue.group_id,
         presets=queue.presets,
@@ -174,7 +172,7 @@ def _describe(
         dead_count=sum((view.progress or view.state).dead_count for view in views),
         topic_ids=list(dict.fromkeys(view.partition.topic_id for view in asked)),
         partitions=[_progress(view) for view in asked if view.is_started],
-        forgotten_cancels=_forgotten_cancels(views) if tells_cancels else None,
+        forgotten_cancels=_forgotten_cancels(views) if is_named else None,
     )
 
 

@@ -1830,17 +1830,6 @@ class Routes:
         return build("POST /v3/clusters/-/changes:preview", body=body, shapes=("consequences invalid",))
 
     @route
-    def preview_cluster_retention(
-        self, *, cleanup_policy: str | None = None, retention_ms: str | None = None, retention_bytes: str | None = None
-    ) -> Call[api_types.RetentionPreview]:
-        """Count the records that other retention defaults for all brokers would delete."""
-        return build(
-            "GET /v3/clusters/-/retention-preview",
-            {"cleanup_policy": cleanup_policy, "retention_ms": retention_ms, "retention_bytes": retention_bytes},
-            shapes=("expiring_count compacted_count uncounted_partitions_count",),
-        )
-
-    @route
     def preview_schedule(
         self, topic: str, *, cron: str, timezone: str | None = None
     ) -> Call[api_types.SchedulePreview]:
@@ -1850,33 +1839,6 @@ class Routes:
             {"cron": cron, "timezone": timezone},
             shapes=("next_times warnings",),
         )
-
-    @route
-    def preview_topic_retention(
-        self,
-        topic: str,
-        *,
-        cleanup_policy: str | None = None,
-        retention_ms: str | None = None,
-        retention_bytes: str | None = None,
-        retention_waits: str | None = None,
-    ) -> Call[api_types.RetentionPreview]:
-        """Count the records that other retention settings of a topic would delete."""
-        return build(
-            f"GET /v3/clusters/-/topics/{segment(topic)}/retention-preview",
-            {
-                "cleanup_policy": cleanup_policy,
-                "retention_ms": retention_ms,
-                "retention_bytes": retention_bytes,
-                "retention_waits": retention_waits,
-            },
-            shapes=("expiring_count compacted_count uncounted_partitions_count",),
-        )
-
-    @route
-    def preview_trim(self, body: api_types.PlannedTrims) -> Call[api_types.JobLosses]:
-        """Say what a trim, or the deletion of topics or queues, would destroy."""
-        return build("POST /v3/clusters/-/trim-preview", body=body, shapes=("lost_jobs_count is_complete warning",))
 
     @route
     def produce_bundle(self, topic: str, body: bytes, *, timeout: int | None = None) -> Call[api_types.BundleResponse]:

@@ -29,7 +29,9 @@ async def cluster(tmp_path: Path, settings: KafkaSettings) -> AsyncIterator[Real
 
 @pytest.fixture
 async def last_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[RealCluster]:
-    """One node whose cluster has metadata version 16, as before the upgrade from the last release is complete."""
+    """One node that serves at metadata version 16, as if a release with a new version awaited its upgrade."""
+    monkeypatch.setattr("metadata.image.LOWEST_SERVED_VERSION", 16)
+    monkeypatch.setattr("metadata.deciding.controller.LOWEST_SERVED_VERSION", 16)
     monkeypatch.setattr("metadata.deciding.controller.LATEST_METADATA_VERSION", 16)
     async with RealCluster(tmp_path) as made:
         yield made

@@ -8,7 +8,6 @@ import pytest
 from broker.controller import failover
 from broker.groups.host import OFFSETS_TOPIC
 from kraft.peers import transport as peer_transport
-from metadata import features
 from metadata.delta import Delta
 from tests.api.kafka.harness.raw_client import RawClient
 from tests.broker.stand_in_node import stand_in_node
@@ -35,7 +34,7 @@ async def three(tmp_path, monkeypatch):
     monkeypatch.setattr(failover, "LISTED_S", FOR_EVER_S)
     async with RealCluster(tmp_path, 3, SETTINGS) as cluster:
         nodes = cluster.running_nodes
-        await until(lambda: all(node.image.cluster_metadata_version >= features.FAST_FAILOVER for node in nodes))
+        await until(lambda: all(node.image.is_served for node in nodes))
         await until(lambda: all(len(node.quorum.connected_ids) == 2 for node in nodes))
         await nodes[0].groups.make_topic()
         await cluster.led(OFFSETS_TOPIC, 3)
@@ -141,7 +140,7 @@ async def test_the_question_for_a_coordinator_does_not_wait_behind_a_long_poll(t
 async def test_a_setting_leaves_deaths_to_the_timeouts(tmp_path):
     async with RealCluster(tmp_path, 1, ["fast.failover.enable=false"]) as cluster:
         (node,) = cluster.running_nodes
-        await until(lambda: node.image.cluster_metadata_version >= features.FAST_FAILOVER)
+        await until(lambda: node.image.is_served)
         assert not transport_of(node).deaths.is_watching
 
 

@@ -12,6 +12,7 @@ from broker.remote import chunks, leaders
 from broker.remote.uploads import Uploads
 from broker.replication import replica, unserved_clients
 from logstore.append_rules import CheckedBatches
+from tests.api.http.harness import previews
 from tests.api.kafka.harness.messages import fetch
 from tests.broker.remote.sites import TIERED, tiered_site
 from tests.cli.backups.sites import records
@@ -336,6 +337,13 @@ async def test_a_preview_of_retention_counts_the_records_that_are_only_in_the_st
     for count, days in ((5, 3), (3, 0)):
         await site.write(records(*[b"x" * 500] * count, age_ms=days * 86_400_000))
     await site.free()
-    queries = ("retention_ms=400000000", "retention_ms=86400000", "retention_ms=30", "retention_bytes=0")
-    found = [(await site.http("GET", f"/topics/t/retention-preview?{query}"))["expiring_count"] for query in queries]
+    found = []
+    for values in (
+        {"retention_ms": 400000000},
+        {"retention_ms": 86400000},
+        {"retention_ms": 30},
+        {"retention_bytes": 0},
+    ):
+        preview = await site.http("POST", "/changes:preview", json=previews.new_settings("t", **values))
+        found.append(previews.count(preview, "expiring_records"))
     assert found == [0, 5, 8, 8]

@@ -47,7 +47,7 @@ class Coordinator:
 
     def __init__(self, log):
         self.log = log
-        self.image = SimpleNamespace(cluster_metadata_version=16, topics={})
+        self.image = SimpleNamespace(topics={})
         self.context = GroupContext(GroupSettings(), lambda: self.image)
         records = [read_kind_record(key, value)[1] for key, value in dict(log).items() if value is not None]
         self.group = self.context.groups["g"] = ShareGroup.load("g", records, self.context, NOW)

@@ -16,6 +16,7 @@ from cli.terminal.invocation import Invocation
 from metadata.requests import AlterConfigsRequest, ConfigChange
 from metadata.topic_configs import TOPIC_CONFIGS, ConfigType
 from metadata.topic_names import is_internal
+from tests.api.http.harness import previews
 from tests.api.http.harness.open_transactions import Transactions
 from tests.cli.backups.sites import records, running_site
 from tests.waiting import until
@@ -32,9 +33,13 @@ async def aged_topic(site, name="t", **configs):
         await site.write(records(*[b"x" * 50] * count, key=b"k", age_ms=int(days * DAY_MS)), name)
 
 
-async def preview(site, path="/topics/t", **query):
-    found = await site.http("GET", f"{path}/retention-preview", params=query)
-    return found["expiring_count"], found["compacted_count"], found["warning"]
+async def preview(site, topic="t", **values):
+    """Return how many records would expire and be compacted, and the sentences unless no record is concerned."""
+    found = await site.http("POST", "/changes:preview", json=previews.new_settings(topic, **values))
+    expiring_count = previews.count(found, "expiring_records")
+    compacted_count = previews.count(found, "compacted_records")
+    is_harmless = not (expiring_count or compacted_count or previews.count(found, "uncounted_partitions"))
+    return expiring_count, compacted_count, None if is_harmless else previews.sentences(found)
 
 
 async def test_a_preview_counts_what_the_next_check_deletes_and_nothing_else(source):
@@ -57,7 +62,8 @@ async def test_a_preview_counts_what_the_next_check_deletes_and_nothing_else(sou
     assert (await preview(source, retention_bytes=1))[0] == 8, "retention leaves at least the limit"
     assert (await preview(source, cleanup_policy="compact", retention_ms=30))[:2] == (0, 10)
     assert (await preview(source, cleanup_policy="compact,delete", retention_ms=2 * DAY_MS))[:2] == (5, 5)
-    await source.http("GET", "/topics/t/retention-preview?retention_ms=soon", status=400)
+    refused = await source.http("POST", "/changes:preview", json=previews.new_settings("t", retention_ms="soon"))
+    assert "soon" in refused["invalid"][0]["message"]
     assert len((await source.read())[2]) == 10
 
 
@@ -68,14 +74,14 @@ async def test_a_preview_counts_resets_and_the_topics_that_follow_a_default(tmp_
         await aged_topic(site, "own", **{"retention.ms": "-1"})
         await aged_topic(site, "table", **{"cleanup.policy": "compact", "retention.ms": str(DAY_MS)})
         await site.commit("g", 1, "own")
-        assert await preview(site, "", retention_ms="default") == (0, 0, None), "the records were written just now"
+        assert await preview(site, None, log_retention_ms=None) == (0, 0, None), "the records were written just now"
         for path in (tmp_path / "site").glob("**/follows-0.*/*.log"):
             os.utime(path, (0, 0))
-        assert (await preview(site, "", retention_ms=30))[0] == 10
+        assert (await preview(site, None, log_retention_ms=30))[0] == 10
         words = "The default retention.ms changes from 4 days to 2 days. Retention will delete about 5 records."
-        assert await preview(site, "", retention_ms="default") == (5, 0, words)
-        assert await preview(site, "/topics/own", retention_ms="default") == (0, 0, None)
-        assert (await preview(site, "/topics/table", cleanup_policy="default"))[0] == 8
+        assert await preview(site, None, log_retention_ms=None) == (5, 0, words)
+        assert await preview(site, "own", retention_ms=None) == (0, 0, None)
+        assert (await preview(site, "table", cleanup_policy=None))[0] == 8
 
 
 @pytest.mark.ci

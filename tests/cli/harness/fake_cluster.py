@@ -157,8 +157,6 @@ class FakeCluster:
         name, rest = unquote(match[1]), match[2] or ""
         if name not in self.topics:
             return 404, {"error_code": 40401, "message": f"no topic '{name}'", "missing_topic": name}
-        if rest == "/retention-preview":
-            return 200, {"warning": None}
         answer = self._about_topic(method, name, rest, query, document, body)
         is_append = method == "POST" and rest.endswith(("/records", "/records:bundle")) and rest != "/records"
         return "drop" if is_append and self.hang_up_after and self.hang_up_after.pop(0) else answer

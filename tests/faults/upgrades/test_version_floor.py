@@ -1,4 +1,4 @@
-"""A cluster of an earlier release is raised to metadata version 16 when its nodes start, and serves nothing before."""
+"""A cluster of an earlier release is raised to metadata version 17 when its nodes start, and serves nothing before."""
 
 import json
 import re
@@ -18,6 +18,7 @@ from tests.faults.harness.upgrades import (
     LAST_RELEASE,
     RELEASE_OF_VERSION_3,
     RELEASE_OF_VERSION_12,
+    RELEASE_OF_VERSION_16,
     unpack,
 )
 from tests.waiting import wait_until
@@ -87,8 +88,35 @@ def test_the_step_that_health_gives_opens_a_cluster_whose_third_node_is_gone(sto
     cluster.wait_ready()
     cluster.wait_well("orders", 1)
     write(three, "new")
-    assert version_at(one) == 16
+    assert version_at(one) == 17
     assert cluster.kraft("consume", "orders", "--from-beginning").split() == ["old", "new"]
+
+
+def test_a_new_node_among_nodes_of_version_16_names_both_ways_and_the_one_without_downtime_works(
+    stopped: FormOld, tmp_path: Path
+):
+    cluster = stopped(RELEASE_OF_VERSION_16, 3)
+    one, two, three = cluster.nodes.values()
+    for node in two, three:
+        node.environment = {"PYTHONPATH": unpack(RELEASE_OF_VERSION_16, tmp_path / RELEASE_OF_VERSION_16)}
+        node.start()
+    one.log_file.write_text("")
+    one.start()
+    wait_until(lambda: "brokers 2, 3 last ran" in older_nodes_reason(one), "the new node waits")
+    assert "start all nodes with this release" in older_nodes_reason(one)
+    assert "To avoid that downtime, upgrade to 0.17.0 first" in older_nodes_reason(one)
+
+    last = {"PYTHONPATH": unpack(LAST_RELEASE, tmp_path / "last")}
+    for environment, version in ((last, 16), ({}, 17)):
+        for node in cluster.nodes.values():
+            node.kill()
+            node.environment = environment
+            node.start()
+            cluster.wait_ready()
+            cluster.wait_well("orders", 1)
+            assert version_at(node) == version
+            write(node, str(node.node_id))
+    assert cluster.kraft("consume", "orders", "--from-beginning").split() == ["old", "1", "2", "3", "1", "2", "3"]
 
 
 def test_an_older_cluster_that_has_lost_most_voters_is_recovered_and_then_raised(stopped: FormOld):
@@ -99,7 +127,7 @@ def test_an_older_cluster_that_has_lost_most_voters_is_recovered_and_then_raised
     command = [KRAFT, "-b", cluster.servers, "--yes", "quorum", "recover", "--lost", "2,3"]
     wait_until(lambda: subprocess.run(command, check=False).returncode == 0, "the quorum is recovered")
     node.wait_ready()
-    assert version_at(node) == 16
+    assert version_at(node) == 17
     cluster.kraft("broker", "drain", "2", "3", "-r", "1")  # as the recovery advises
     assert cluster.kraft("consume", "orders", "--from-beginning").split() == ["old"]
 
@@ -110,7 +138,7 @@ def test_the_observer_of_a_quorum_whose_voters_are_not_in_the_log_takes_part_in_
         node.start()
     cluster.wait_ready()
     assert len(cluster[1].quorum()["voters"]) == 3
-    assert version_at(cluster[4]) == 16
+    assert version_at(cluster[4]) == 17
     assert cluster.kraft("consume", "orders", "--from-beginning").split() == ["old"]
 
 
@@ -130,7 +158,7 @@ def test_a_cluster_of_the_last_release_that_never_completed_an_upgrade_is_upgrad
         node.start()
         cluster.wait_ready()
         cluster.wait_well("orders", 1)
-        assert version_at(node) == 16
+        assert version_at(node) == 17
         write(node, str(node.node_id))
     assert cluster.kraft("consume", "orders", "--from-beginning").split() == ["old", "1", "2", "3"]
 
@@ -149,4 +177,4 @@ def test_a_node_exits_before_the_raise_locks_out_tokens_that_name_an_audience(st
     node.start()
     node.wait_ready()
     node.headers = {"Authorization": f"Bearer {signed(aud='shop', iat=int(time.time()), exp=int(time.time()) + 600)}"}
-    assert version_at(node) == 16
+    assert version_at(node) == 17

@@ -49,13 +49,12 @@ def test_the_raise_of_the_version_and_a_rollback_keep_all_records(
         cluster.wait_ready()
         for topic in TOPICS:
             cluster.wait_well(topic, 1)
-        ask(node, "GET", "/topics/jobs/retention-preview?retention_ms=1")
         assert starts() == [0, 0, 0]
 
     second = {"PYTHONPATH": unpack(RELEASE_OF_VERSION_15, tmp_path / "second")}
     third = {"PYTHONPATH": unpack(RELEASE_OF_VERSION_16, tmp_path / "third")}
     last = {"PYTHONPATH": older.path}
-    for environment, version in ((second, 14), (third, 15), (last, 16), ({}, 16), (last, 16), ({}, 16)):
+    for environment, version in ((second, 14), (third, 15), (last, 16), ({}, 17), (last, 17), ({}, 17)):
         for node in nodes:
             restart(node, environment)
             assert ask(node, "GET", "/metadata-version")["version"] == version

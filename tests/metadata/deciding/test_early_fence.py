@@ -39,12 +39,6 @@ def test_a_new_controller_acts_on_a_sign_from_before_its_election():
     assert fenced_ids(world) == [2]
 
 
-def test_a_cluster_with_an_older_node_waits_for_the_session():
-    world = World(brokers=3, releases={3: 4})
-    show_deaths(world, 2)
-    assert fenced_ids(world) == []
-
-
 def test_only_a_heartbeat_after_the_end_of_the_sign_brings_the_broker_back():
     world = upgraded(3)
     show_deaths(world, 2)

@@ -9,6 +9,7 @@ import pytest
 from broker.shares import letter_writer
 from broker.shares.retention import needs
 from metadata.group_configs import DEAD_LETTER_TOPIC
+from tests.api.http.harness import previews
 from tests.simulation.queues.expiring import RETENTION_S, as_client
 from tests.simulation.queues.sites import WELL_PAST_S, scenario
 
@@ -224,18 +225,19 @@ async def test_the_preview_counts_the_held_jobs_only_for_a_limit_that_does_not_w
     await site.work("q", "accept")
     await site.wait()
 
-    async def warning(query):
-        return (await site.must("GET", f"/topics/jobs/retention-preview?{query}"))["warning"]
+    async def warning(topic="jobs", **values):
+        return previews.sentences(await site.must("POST", "/changes:preview", previews.new_settings(topic, **values)))
 
-    assert "Queue q will lose 2 unfinished jobs." in await warning("retention_ms=86400000")
-    assert await warning("retention_ms=1000&retention_waits=true") is None
-    assert (await site.must("GET", "/retention-preview?retention_ms=1"))["warning"] is None
+    assert "Queue q will lose 2 unfinished jobs." in await warning(retention_ms=86400000)
+    for harmless in (await warning(retention_ms=1000, retention_waits="true"), await warning(None, log_retention_ms=1)):
+        assert "will lose" not in harmless
+        assert "will delete" not in harmless
 
     await site.run("topic config jobs -c retention.ms=1s -c retention.waits=true")
-    assert "Queue q will lose 2 unfinished jobs." in await warning("retention_waits=default")
+    assert "Queue q will lose 2 unfinished jobs." in await warning(retention_waits=None)
     await site.run("topic config jobs -c retention.ms=-1 -d retention.waits")
     await site.work("q", "accept")
-    back_to_default = await warning("retention_ms=default")
+    back_to_default = await warning(retention_ms=None)
     assert "will delete about 1 record." in back_to_default
     assert "Queue" not in back_to_default
 

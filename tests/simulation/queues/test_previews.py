@@ -59,8 +59,6 @@ def test_a_single_change_of_too_many_partitions_gets_unknown_counts_and_a_comman
         for name, value, needs_confirmation in (("log.retention.bytes", "1", True), ("log.retention.ms", "1", False)):
             found = await consequences(site, setting(f"/broker-configs/{name}", value))
             assert (found[0]["counts"]["records"], found[0]["needs_confirmation"]) == (None, needs_confirmation)
-        losses = await site.must("POST", "/trim-preview", {"topics": ["a", "b", "c"]})
-        assert (losses["is_complete"], "concerns more than" in losses["warning"]) == (False, True)
         refused = await site.cluster.kraft("topic", "delete", "a", "b", "c", says_yes=False)
         assert (refused.exit_code, "mails will lose 3 unfinished jobs" in refused.stderr) == (1, True), refused
 

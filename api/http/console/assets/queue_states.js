@@ -19,7 +19,7 @@ export const perMinute = (perSecond) => (typeof perSecond === "number" ? 60 * pe
 export function reasonsToWait(queue) {
   const full = queue.partitions.filter((one) => one.is_full && one.waiting_count > one.blocked_count);
   const limit = queue.settings["share.rate.limit"];
-  const unread = queue.workers_count === 0 ? [] : (queue.unread_topics ?? []); // an older coordinator names none
+  const unread = queue.workers_count === 0 ? [] : queue.unread_topics;
   const unreadText =
     unread.length > NAMED_MAX ? `${unread[0]} and ${unread.length - 1} more topics` : unread.join(", ");
   const isStuck = (one) => one.delayed_count + one.dying_count > 0;

@@ -23,6 +23,7 @@ from kraft_log.core.queues.ref_texts import scheduled_ref, written_ref
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.requests import SetAccessControlRequest
+from tests.api.http.harness import previews
 from tests.api.http.harness.job_refs import declared
 from tests.api.http.harness.job_refs import schedule as schedule_job
 from tests.api.http.harness.queues import HttpQueue
@@ -273,26 +274,30 @@ async def test_a_leader_checks_the_client_of_a_forwarded_read_again(api, node, q
 
 @pytest.mark.parametrize("of_topic", [True, False])
 async def test_a_preview_of_retention_counts_no_records_of_a_hidden_topic(api, node, queue, of_topic):
-    path = f"{C}{f'/topics/{queue.name}' * of_topic}/retention-preview?cleanup_policy=compact"
-    assert (await api("GET", path)).body["compacted_count"] > 0
+    of_defaults = previews.new_settings(None, log_cleanup_policy="compact")
+    planned = previews.new_settings(queue.name, cleanup_policy="compact") if of_topic else of_defaults
+    found = (await api("POST", f"{C}/changes:preview", json=planned)).body
+    assert previews.count(found, "compacted_records") > 0
     await withhold(node, Operation.DESCRIBE, TOPIC, "*")
-    found = (await api("GET", path)).body
-    assert (found["compacted_count"], "you may not describe" in found["warning"]) == (0, True)
+    found = (await api("POST", f"{C}/changes:preview", json=planned)).body
+    assert previews.count(found, "compacted_records") == 0
+    assert "you may not describe" in previews.sentences(found)
 
 
 async def test_the_previews_of_a_loss_name_no_hidden_queue_and_count_no_hidden_topic(api, node, monkeypatch):
     monkeypatch.setattr("api.http.previews.usage.COUNTING_S", 60)  # for a busy machine
     queue = await HttpQueue(api).create("job")
     await queue.acquire(timeout=30_000)
-    planned = {"topics": [queue.name]}
+    deletion = previews.proposing("DELETE", f"/topics/{queue.name}")
+
+    async def sentences(planned):
+        return previews.sentences((await api("POST", f"{C}/changes:preview", json=planned)).body)
 
     async def warnings():
-        trim = await api("POST", f"{C}/trim-preview", json=planned)
-        retention = await api("GET", f"{C}/topics/{queue.name}/retention-preview?retention_ms=1")
-        return trim.body["warning"] + retention.body["warning"]
+        return await sentences(deletion) + await sentences(previews.new_settings(queue.name, retention_ms=1))
 
     async def of_deletion():
-        return " ".join((await api("POST", f"{C}/trim-preview", json={"queues": [queue.name]})).body["sentences"])
+        return await sentences(previews.proposing("DELETE", f"/share-groups/{queue.name}"))
 
     assert (await warnings()).count("will lose 1 unfinished job") == 2
     assert f"Queue {queue.name} has 1 unfinished job. Its next worker will skip the" in await of_deletion()
@@ -301,8 +306,8 @@ async def test_the_previews_of_a_loss_name_no_hidden_queue_and_count_no_hidden_t
     assert await of_deletion() == ""
     assert (await warnings()).count("A queue that you may not describe is affected.") == 2
     assert f"ueue {queue.name}" not in await warnings()
-    await withhold(node, Operation.DESCRIBE, TOPIC, queue.name)
-    assert (await api("POST", f"{C}/trim-preview", json=planned)).status == 403
+    await withhold(node, Operation.ALL, TOPIC, queue.name)
+    assert (await api("POST", f"{C}/changes:preview", json=deletion)).status == 403
 
 
 async def test_an_empty_atomic_batch_needs_the_permission_to_write_some_topic(api, node):

@@ -58,10 +58,10 @@ class World:
         }
         await self.api("POST", f"{C}/topics", json=body, headers=ROOT, node=2)
         await self.api.cluster.led(NAMES.topic, 1)
-        await self._restore_group(is_share="/share-groups" in route.path or route.path.endswith("/trim-preview"))
+        await self._restore_group(is_share="/share-groups" in route.path)
         if route.path.endswith("/dead-letters"):
             await self._reject_a_job()
-        if route.path.endswith(("/jobs", "/trim-preview")):
+        if route.path.endswith("/jobs"):
             await self._acquire_a_job()
         if route.path.endswith("/topics/-/rates"):  # which has only topics that are being written or read
             answer = await self.api("POST", f"{C}/topics/{NAMES.topic}/records", json={}, headers=ROOT, node=2)

@@ -14,6 +14,7 @@ from broker.shares.letter_book import LetterBook
 from broker.shares.retention import finished_jobs
 from broker.shares.retention.missing_queues import MissingQueues
 from broker.shares.state_writer import StateWriter
+from tests.api.http.harness import previews
 from tests.api.http.harness.queues import HttpQueue, outcome, retry, run_command, values
 from tests.api.http.harness.real_groups import C, group_cluster
 from tests.waiting import until
@@ -392,22 +393,23 @@ async def test_every_node_counts_the_jobs_that_a_trim_would_delete_or_says_that_
     await finish(queue, "accept", "release", "accept")
 
     async def preview(before_offset, *, partition=0, node=1):
-        trim = {"topic_name": queue.name, "partition_id": partition, "before_offset": before_offset}
-        return (await nodes("POST", f"{C}/trim-preview", json={"partitions": [trim]}, node=node)).body
+        path = f"/topics/{queue.name}/partitions/{partition}/records:trim"
+        trim = previews.proposing("POST", path, {"before_offset": before_offset})
+        return (await nodes("POST", f"{C}/changes:preview", json=trim, node=node)).body
 
-    sentences = [f"Topic {queue.name} loses up to 1 record."]
-    assert await preview(1) == {"lost_jobs_count": 0, "is_complete": True, "warning": None, "sentences": sentences}
-    assert (await preview(3))["warning"] == f"Queue {queue.name} will lose up to 2 unfinished jobs."
+    assert previews.sentences(await preview(1)) == f"Topic {queue.name} loses up to 1 record."
+    assert f"Queue {queue.name} will lose up to 2 unfinished jobs." in previews.sentences(await preview(3))
     for node in (1, 2, 3):
-        assert (await preview(5, node=node))["warning"] == f"Queue {queue.name} will lose 3 unfinished jobs."
-    assert "has no partition 1" in (await preview(5, partition=1))["message"]
+        assert f"Queue {queue.name} will lose 3 unfinished jobs." in previews.sentences(await preview(5, node=node))
+    (invalid,) = (await preview(5, partition=1))["invalid"]
+    assert "partition 1" in invalid["message"]
 
     async def no_progress(_):
         return None
 
     monkeypatch.setattr(queue.at_leader(), "loaded_progress", no_progress)
-    assert "an unknown number of unfinished jobs" in (await preview(5))["warning"]
+    assert "an unknown number of unfinished jobs" in previews.sentences(await preview(5))
     monkeypatch.setattr("api.http.previews.usage.COUNTING_S", 0)
-    uncounted = await preview(5)
-    assert not uncounted["is_complete"]
-    assert uncounted["warning"].startswith("Could not count")
+    (uncounted,) = [each for each in (await preview(5))["consequences"] if "unfinished_jobs" in each["counts"]]
+    assert uncounted["counts"]["unfinished_jobs"] is None
+    assert uncounted["sentence"].startswith("Could not count")

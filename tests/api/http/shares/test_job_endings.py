@@ -5,13 +5,11 @@ from unittest.mock import Mock
 
 import pytest
 import pytest_asyncio
-from msgspec import Struct, msgpack
 
 from broker.groups.share import cancels, endings
 from broker.groups.share.state import SharedPartition
 from broker.shares.letter_book import LetterBook
 from cli.backups.state_restore import queue_restores
-from metadata import features
 from tests.api.http.harness.job_refs import cancel, declared, found, hand_over, schedule, states
 from tests.api.http.harness.queues import retry, run_command, values, write_transaction
 from tests.api.http.harness.real_groups import C, group_cluster
@@ -122,25 +120,6 @@ async def test_q11_only_further_failures_make_older_jobs_unknown(nodes, monkeypa
     assert (await queue.job(0))["state"] == "ended"
 
 
-async def test_q11_nothing_new_is_stored_before_version_17_and_earlier_ends_are_unknown_after_it(nodes, monkeypatch):
-    with monkeypatch.context() as older:
-        older.setattr(features, "KNOWN_OUTCOMES", 99)
-        queue, refs = await declared(nodes, *"abcde")
-        await work(queue, "reject", "reject", "accept", "accept")
-        await retry(queue, 0, discard=True)
-        assert await states(queue, refs[:3]) == ["finished", "dead", "finished"]
-        await seek(queue, offset=3)
-        state = stored(queue)
-        assert (state.endings, state.endings_known_from, state.cancels_known_from, state.replayed_end) == ([], -1, 0, 0)
-        assert [letters.replayed_from for letters in state.waiting_letters] == [-1]
-        (running,) = await queue.acquire(1, **WAIT)
-        await work(queue, "accept")
-
-    queue.at_leader().on_version_change()
-    await queue.acknowledge("accept", [running])
-    assert await states(queue, refs) == ["unknown", "dead", "unknown", "finished", "unknown"]
-
-
 async def test_q11_a_restored_queue_does_not_know_how_its_jobs_have_ended(nodes):
     queue, refs = await declared(nodes, *"abcd")
     await work(queue, "accept", "reject")
@@ -155,26 +134,15 @@ async def test_q11_a_restored_queue_does_not_know_how_its_jobs_have_ended(nodes)
     assert [(await found(queue, ref))["is_cancelled"] for ref in refs[2:]] == [True, False]
 
 
-class LettersOfVersion16(Struct, array_like=True):
-    seal_key: int
-    waiting: tuple[tuple[int, int, int], ...]
-    copied: tuple[int, ...] = ()
-
-
-async def test_q2_a_restored_queue_knows_the_letters_that_have_outlasted_a_replay(nodes, monkeypatch):
+async def test_q2_a_restored_queue_knows_the_letters_that_have_outlasted_a_replay(nodes):
     queue, refs = await declared(nodes, "dead", "succeeds")
     await work(queue, "reject", "reject")
     await seek(queue, offset=1)
     await work(queue, "accept")
     assert await states(queue, refs) == ["dead", "finished"]
     (position,) = coordinated(queue).copies()
-    assert msgpack.decode(msgpack.encode(position.queue.letters), type=LettersOfVersion16).waiting[0][1:] == (2, 0)
     (call,) = queue_restores(queue.name, [(position, 2)])
-    restore = "POST", f"{queue.path}/offsets:restore"
-    with monkeypatch.context() as older:
-        older.setattr(features, "KNOWN_OUTCOMES", 99)
-        assert "metadata version" in (await nodes(*restore, json=json.loads(call.body))).body["message"]
-    assert (await nodes(*restore, json=json.loads(call.body))).status < 300
+    assert (await nodes("POST", f"{queue.path}/offsets:restore", json=json.loads(call.body))).status < 300
 
     assert await queue.acquire() == []
     assert await states(queue, refs) == ["dead", "unknown"]
@@ -244,9 +212,7 @@ async def test_q2_a_replay_keeps_the_cancels_and_counts_those_that_it_has_forgot
     assert values(await queue.acquire(**WAIT)) == ["b", "e"]
 
 
-@pytest.mark.parametrize("version", [17, 99], ids=["with endings", "before version 17"])
-async def test_q2_a_script_needs_y_for_a_replay_of_a_forgotten_cancel(nodes, capfd, monkeypatch, version):
-    monkeypatch.setattr(features, "KNOWN_OUTCOMES", version)
+async def test_q2_a_script_needs_y_for_a_replay_of_a_forgotten_cancel(nodes, capfd, monkeypatch):
     monkeypatch.setattr(cancels, "REMEMBERED_MAX", 1)
     queue, refs = await declared(nodes, *"abc")
     replay = "group", "seek", queue.name, "--to", "start"
@@ -282,9 +248,6 @@ async def test_q2_the_judge_finds_the_forgotten_cancels_of_a_replay_in_any_form(
         assert await confirmations(queue, **body) == [{"cancelled_jobs": 1}], body
     for body in ({"offset": 2}, {"offset": 0, "is_replay": False}, {"to": "latest"}):
         assert await confirmations(queue, **body) == [], body
-    with monkeypatch.context() as older:
-        older.setattr(features, "KNOWN_OUTCOMES", 99)
-        assert await confirmations(queue, to="earliest") == [{"cancelled_jobs": None}]
     await trim(queue, 2)
     assert await confirmations(queue, to="earliest") == []
 

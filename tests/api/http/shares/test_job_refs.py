@@ -9,10 +9,11 @@ import pytest_asyncio
 
 from broker.groups.share import cancels
 from broker.replication.replica import ACKS_ALL
+from broker.schedules import changes
+from broker.schedules.records import Holder
 from broker.shares import limits
 from broker.shares.admin import job_actions, queue_health
 from kraft_log.core.queues.ref_texts import written_ref
-from metadata import features
 from tests.api.http.harness.job_refs import cancel, declared, found, hand_over, schedule, states
 from tests.api.http.harness.queues import retry, run_command, values
 from tests.api.http.harness.real_groups import C, group_cluster
@@ -282,14 +283,18 @@ async def test_d6_a_repeated_cancel_spares_a_successor_with_the_same_time_and_va
     assert await states(queue, [first, second]) == ["finished", "scheduled"]
 
 
-async def test_d6_below_metadata_version_17_a_written_job_keeps_its_id_and_its_former_reference(nodes, monkeypatch):
+async def test_d6_a_stored_reference_and_a_stored_receipt_without_a_digest_still_free_the_id(nodes, monkeypatch):
     queue, _ = await declared(nodes)
-    with monkeypatch.context() as older:
-        older.setattr(features, "FREED_DEDUPLICATION_IDS", 18)
-        first = await enqueue_unique(queue, "first")
-        assert first["ref"].endswith(first["id"])
-        assert await cancel(queue, first["ref"]) == "cancelled"
-        assert (await enqueue_unique(queue, "second"))["is_duplicate"]
+    receipt_record = changes._receipt_record
 
-    assert await cancel(queue, first["ref"]) == "cancelled"
+    def with_only_the_time(digest, content, now_ms):
+        return receipt_record(digest, content.due_ms if isinstance(content, Holder) else content, now_ms)
+
+    with monkeypatch.context() as earlier:
+        earlier.setattr(changes, "_receipt_record", with_only_the_time)
+        first = await enqueue_unique(queue, "first")
+    assert (await enqueue_unique(queue, "second"))["is_duplicate"]
+
+    ref_without_digest, _, _ = first["ref"].rpartition(":")
+    assert await cancel(queue, ref_without_digest) == "cancelled"
     assert not (await enqueue_unique(queue, "second"))["is_duplicate"]

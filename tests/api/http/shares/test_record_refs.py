@@ -7,7 +7,6 @@ from hashlib import blake2b
 import pytest
 import pytest_asyncio
 
-from metadata import features
 from tests.api.http.harness.job_refs import cancel, declared, found, schedule
 from tests.api.http.harness.real_groups import C, group_cluster
 
@@ -54,16 +53,13 @@ async def test_a_written_job_gets_the_reference_that_its_producer_has_got(nodes)
     assert (await nodes("GET", f"{queue.path}/jobs", params={"with_ref": "true"})).status == 400
 
 
-async def test_a_unique_job_gets_the_reference_whose_cancel_frees_its_id(nodes, monkeypatch):
+async def test_a_unique_job_gets_the_reference_whose_cancel_frees_its_id(nodes):
     queue, _ = await declared(nodes)
     ref = await schedule(queue, "mail", delay_s=0, deduplication_id="once")
     await written(queue, 1)
     job = await job_at(queue, 0)
     assert job["ref"] == f"{ref}:{digest(b'mail')}"
     assert round(dt.datetime.fromisoformat(job["due"]).timestamp() * 1000) == int(ref.split(":")[2])
-    with monkeypatch.context() as before_the_upgrade:
-        before_the_upgrade.setattr(features, "FREED_DEDUPLICATION_IDS", 1_000)
-        assert (await job_at(queue, 0))["ref"] == ref
     assert await cancel(queue, job["ref"]) == "cancelled"
     await schedule(queue, "again", delay_s=0, deduplication_id="once")
     await written(queue, 2)

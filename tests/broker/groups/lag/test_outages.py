@@ -242,14 +242,6 @@ async def test_gone_service_outlasts_restarts_of_all_nodes_for_its_day_and_then_
     assert world.talk.successor().core.gone_services == {}
 
 
-async def test_gone_service_is_not_stored_below_metadata_version_17():
-    world = await gone_service()
-    world.image.cluster_metadata_version = 16
-    await world.run(HOUR_S, steady)
-    assert world.reports
-    assert world.talk.successor().core.gone_services == {}
-
-
 @pytest.mark.parametrize("seed", range(10))
 def test_verdict_follows_the_share_of_the_last_day_with_bounded_memory(seed):
     chance = random.Random(seed)

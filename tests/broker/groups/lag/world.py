@@ -68,7 +68,6 @@ class World:
             topic=image.topic,
             topics=image.topics,
             group_configs={},
-            cluster_metadata_version=17,
             brokers={2: SimpleNamespace(broker_id=2, in_service=True)},
         )
         self.restart_all_nodes()
