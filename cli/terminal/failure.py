@@ -1,6 +1,6 @@
 """Failures that end a command with a message on stderr and an exit code."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from enum import IntEnum
 from typing import Final
@@ -26,14 +26,25 @@ class Failure(Exception):  # noqa: N818 - not an error in the program
 
     The message is the `problem`, followed by the `advice` as a sentence of its own. A command for which that advice is
     wrong, because it talks to another cluster or to a single node, shows only the problem.
+
+    `needed_options` are the choices with which `kraft produce` gets past a refused record, as `needed_options.py`
+    describes them. It is None if the same command may get past it.
     """
 
-    def __init__(self, problem: str, exit_code: ExitCode = ExitCode.FAILURE, *, advice: str = "") -> None:
+    def __init__(
+        self,
+        problem: str,
+        exit_code: ExitCode = ExitCode.FAILURE,
+        *,
+        advice: str = "",
+        needed_options: Sequence[str] | None = None,
+    ) -> None:
         self.message = f"{problem}. {advice}" if advice else problem
         super().__init__(self.message)
         self.problem = problem
         self.advice = advice
         self.exit_code = exit_code
+        self.needed_options = needed_options
 
 
 class OutputClosed(Failure):

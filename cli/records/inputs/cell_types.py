@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from cli.records.inputs.needed_options import NeededOptions
+from cli.records.inputs.needed_options import RefusedValueError
 from cli.records.inputs.time_cells import TIME_TYPES, time_count
 from schemas.value_types import SchemaTypes, ValueType
 
@@ -91,7 +91,7 @@ def _kinds_of(value_type: ValueType) -> set[str]:
     return {_KINDS[value_type.kind]}
 
 
-class AmbiguousNumberError(ValueError):
+class AmbiguousNumberError(RefusedValueError, ValueError):
     """Countries read a number differently, and no decimal mark was named."""
 
 
@@ -157,8 +157,9 @@ def number_in(text: str, decimal: str | None, *, doubts_points: bool) -> str | N
         has_comma = "," in text and _NUMBER.fullmatch(text.replace(",", "").replace(".", ""))
         if has_comma or ((doubts_points or text.count(".") > 1) and _GROUPED.fullmatch(text.replace(".", "_"))):
             raise AmbiguousNumberError(
-                f"countries read {text[:60]} differently: add --decimal , or --decimal . for its mark"
-            ) from NeededOptions("--decimal ,", "--decimal .")
+                f"countries read {text[:60]} differently: add --decimal , or --decimal . for its mark",
+                needed_options=["--decimal ,", "--decimal ."],
+            )
     else:
         text = text.translate({ord(mark): "_" for mark in ".,' \xa0\u202f"} | {ord(decimal): "."})
         text = text.replace("_", "") if _GROUPED.fullmatch(text) else text

@@ -35,7 +35,7 @@ from cli.records.inputs.csv_layout import (
 from cli.records.inputs.csv_records import CellOptions, CsvRecords, Origin
 from cli.records.inputs.later_headers import HeaderWatch, Likeness
 from cli.records.inputs.line_runs import InputRun, Line
-from cli.records.inputs.needed_options import CORRECTED, NeededOptions
+from cli.records.inputs.needed_options import CORRECTED
 from cli.records.inputs.text_input import RECORD_CHARACTERS_MAX, Records, TextInput
 from cli.terminal.failure import Failure
 from kraft_log.core.access.saved_text import BYTE_ORDER_MARK
@@ -127,8 +127,9 @@ class _Lines:
         if self._row_characters > RECORD_CHARACTERS_MAX:
             limit = f"{RECORD_CHARACTERS_MAX >> 20} MiB"
             raise Failure(
-                f"line {self._row_number}: the row is longer than {limit}: is a quote in it never closed? {_NO_QUOTES}"
-            ) from NeededOptions(CORRECTED, "--no-quotes")
+                f"line {self._row_number}: the row is longer than {limit}: is a quote in it never closed? {_NO_QUOTES}",
+                needed_options=[CORRECTED, "--no-quotes"],
+            )
         return line
 
 
@@ -228,8 +229,9 @@ class CsvReader:
             except csv.Error as error:
                 cause = "is never closed" if "end of data" in str(error) else "has more text after its closing quote"
                 raise Failure(
-                    f'line {number}: a cell in quotes {cause}; a quote inside such a cell is "". {_NO_QUOTES}'
-                ) from NeededOptions(CORRECTED, "--no-quotes")
+                    f'line {number}: a cell in quotes {cause}; a quote inside such a cell is "". {_NO_QUOTES}',
+                    needed_options=[CORRECTED, "--no-quotes"],
+                ) from None
             if not extent(cells) and not self._has_empty_text(cells, skips_blanks=skips_blanks):
                 continue
             if checks_quotes and self._names and (len(lines.row_lines) > 1 or self._separator == "\t"):
@@ -320,8 +322,8 @@ class CsvReader:
         widths = {text.count(separator) + 1 for text in texts if text.strip(BLANKS)}
         if separator not in ",;" and any(separator in cell for cell in row.cells):
             if min(widths) >= len(self._names):
-                needed = NeededOptions("--no-quotes", "--quotes")
-                raise Failure(f"{location}, but they look like rows of their own. {choice}") from needed
+                needed = ["--no-quotes", "--quotes"]
+                raise Failure(f"{location}, but they look like rows of their own. {choice}", needed_options=needed)
             self._notice_once("joined", f"{location}, and a cell has the separator in it. {choice}")
         elif widths == {len(self._names)}:
             self._notice_once("joined", f"{location}, although each has the header's number of cells. {choice}")
@@ -354,7 +356,7 @@ class CsvReader:
         choice = f"--header-at {number} reads it as the header of the rows below, and --one-header as a row"
         if likeness is Likeness.STRONG:
             problem = f"line {number} looks like the header of another file, with other columns. {choice}"
-            raise Failure(problem) from NeededOptions(f"--header-at {number}", "--one-header")
+            raise Failure(problem, needed_options=[f"--header-at {number}", "--one-header"])
         if likeness is Likeness.FAINT:
             if len(row.cells) >= len(self._names) >= extent(row.cells):  # otherwise its width is refused
                 self._notice_faint_header(f"line {number} becomes a record, but may be another header. {choice}")
@@ -408,15 +410,15 @@ class CsvReader:
         needed = None
         if self._has_quotes and cells < columns and '"' in self._lines.row_lines[0]:
             cause += f". {_NO_QUOTES}"
-            needed = NeededOptions(CORRECTED, "--no-quotes")
+            needed = [CORRECTED, "--no-quotes"]
         elif cells > columns > 1 and row.cells[-1] == self._names[-1]:
             cause = "it ends like the header, so a line break may be missing between two files that were joined"
         elif not any(map(_NUMBER.match, row.cells)):
             cause += f". If it is the header of another file, add --header-at {row.number}"
-            needed = NeededOptions(CORRECTED, f"--header-at {row.number}")
+            needed = [CORRECTED, f"--header-at {row.number}"]
         is_named = tuple(self._names) == self._options.columns
         wanted = f"a cell for each of the {columns} names in --columns" if is_named else f"the header's {columns} cells"
-        raise Failure(f"line {row.number} does not have {wanted}, but {cells}: {cause}") from needed
+        raise Failure(f"line {row.number} does not have {wanted}, but {cells}: {cause}", needed_options=needed)
 
     def _record(self, row: Row, *, skips_blanks: bool) -> Line:
         cells = dict(zip(self._names, row.cells, strict=False))

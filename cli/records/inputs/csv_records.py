@@ -22,7 +22,7 @@ from cli.records.inputs.cell_types import (
     typed_cell,
 )
 from cli.records.inputs.line_runs import Line, numbers_text
-from cli.records.inputs.needed_options import NeededOptions
+from cli.records.inputs.needed_options import options_for
 from cli.records.inputs.record_times import TimeField
 from cli.terminal.failure import Failure
 
@@ -168,7 +168,7 @@ class CsvRecords:
                 cell = number_in(cell.strip(), mark, doubts_points=False) or cell
             return field.timestamp_ms(cell)
         except ValueError as error:
-            raise Failure(f"line {number}, column {field.name}: {error}") from None
+            raise Failure(f"line {number}, column {field.name}: {error}", needed_options=options_for(error)) from None
 
     def _typed(self, number: int, name: str, cell: str | None, kinds: Kinds, *, is_empty_text: bool) -> Any:
         if cell is None or not kinds:
@@ -185,8 +185,8 @@ class CsvRecords:
             )
         except ValueError as error:
             earlier = self._doubtful.warning(number) if isinstance(error, AmbiguousNumberError) else ""
-            needed = NeededOptions("--decimal .") if earlier else None  # a comma would change the written records
-            raise Failure(f"line {number}, column {name}: {error}{earlier}") from needed
+            needed = ["--decimal ."] if earlier else options_for(error)  # a comma would change the written records
+            raise Failure(f"line {number}, column {name}: {error}{earlier}", needed_options=needed) from None
         if options.decimal is None and "." in cell and may_be_thousands(cell, kinds):
             self._doubtful.add(number, cell)
         return typed

@@ -8,7 +8,7 @@ import msgspec
 
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.inputs.line_runs import Line
-from cli.records.inputs.needed_options import CORRECTED, NeededOptions
+from cli.records.inputs.needed_options import CORRECTED
 from cli.records.schema_labels import PARTS, SchemaLabel, label_of, schema_id_of
 from cli.records.schema_types import fetch_types
 from cli.terminal.failure import ExitCode, Failure
@@ -67,12 +67,13 @@ class ImportLabels:
             "id meant, so it could be read with another schema here. Export the records with kraft consume --format "
             "ndjson. If they are from this cluster, or have no schema, add --schema-ids keep",
             ExitCode.CONFLICT,
-        ) from self._keep_or()
+            needed_options=self._keep_or(),
+        )
 
-    def _keep_or(self, *choices: str) -> NeededOptions:
+    def _keep_or(self, *choices: str) -> Sequence[str]:
         """Return the choices for a refused id. To keep all ids is none once a line has got another id."""
         has_translated = any(schema_id != new_id for (_, schema_id, _), new_id in self._ids.items())
-        return NeededOptions(*choices) if has_translated else NeededOptions(*choices, "--schema-ids keep")
+        return choices if has_translated else (*choices, "--schema-ids keep")
 
     def _is_unused(self, schema_id: int) -> bool:
         if schema_id not in self._unused_ids and len(self._unused_ids) < _UNUSUAL_LOOK_UPS_MAX:
@@ -85,7 +86,7 @@ class ImportLabels:
         written = f"line {number}: the {part} was written with schema {schema_id}{_named(label)}"
         if label.fingerprint is None:
             problem = f"{written}, which the export could not look up: export it again, or {_KEEP}"
-            raise Failure(problem) from self._keep_or()
+            raise Failure(problem, needed_options=self._keep_or())
         subject = f"{self._topic}-{part}"
         try:
             here = self._label_here(schema_id)
@@ -94,14 +95,15 @@ class ImportLabels:
             other_id = self._find_in(subject, label.fingerprint)
         except Failure as failure:
             problem = f"{written}, which can't be checked here: {failure.message}. {_KEEP}"
-            raise Failure(printable(problem), failure.exit_code) from self._keep_or(CORRECTED)
+            raise Failure(printable(problem), failure.exit_code, needed_options=self._keep_or(CORRECTED)) from failure
         if label.may_be_number:
             raise Failure(
                 f"line {number}: the {part} is either a number in binary, or data of the source's schema {schema_id}"
                 f"{_named(label)}. For numbers, add --schema-ids keep. Otherwise register that schema for the "
                 "source's topic, and export it again",
                 ExitCode.CONFLICT,
-            ) from self._keep_or()
+                needed_options=self._keep_or(),
+            )
         if other_id is not None and self.translates:
             return other_id
         if here is None:
@@ -115,7 +117,7 @@ class ImportLabels:
         else:
             fix = f"{subject} has the same schema with the id {other_id}: add --schema-ids translate"
         needed = self._keep_or(CORRECTED if self.translates else "--schema-ids translate")
-        raise Failure(printable(f"{written}, but {problem}. {fix}. {_KEEP}"), ExitCode.CONFLICT) from needed
+        raise Failure(printable(f"{written}, but {problem}. {fix}. {_KEEP}"), ExitCode.CONFLICT, needed_options=needed)
 
     def _label_here(self, schema_id: int) -> SchemaLabel | None:
         """Return the label of this cluster's schema, or None. It has no fingerprint if the user may not read it."""

@@ -19,6 +19,7 @@ import msgspec
 
 from cli.records.inputs.file_kinds import PRINTED_RECORD
 from cli.records.inputs.line_runs import InputRun, Line
+from cli.records.inputs.needed_options import options_for
 from cli.records.inputs.record_times import TimeField
 from cli.records.inputs.text_input import RECORD_CHARACTERS_MAX, Records, TextInput
 from cli.terminal.failure import Failure
@@ -186,7 +187,9 @@ class JsonReader:
             if (time_field := self._time_field) is not None:
                 timestamp_ms = _timestamp_from(time_field, self._field_of(value, time_field.name, "--time-field"))
         except (ValueError, msgspec.DecodeError, RecursionError) as error:
-            raise self._fault(str(error)) from None
+            failure = self._fault(str(error))
+            failure.needed_options = options_for(error)
+            raise failure from None
         if self._count == 0 and PRINTED_RECORD.match(value):
             self._notice("the input has records of kraft consume, kcat or a stream: --input ndjson converts such lines")
         self._position = end

@@ -10,7 +10,6 @@ from functools import cached_property
 from typing import Protocol
 
 from cli.client.http_client import HttpClient
-from cli.records.inputs.needed_options import NeededOptions
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import count
 
@@ -77,4 +76,5 @@ class KeyPartitions:
             f"{self._noun} {number} has a key, but {problem}, so the key's later records may go to another "
             f"partition. Add --by-key to choose partitions as Kraft's and Java's producers do, or {keep}",
             ExitCode.CONFLICT,
-        ) from NeededOptions(*choices)
+            needed_options=choices,
+        )

@@ -92,7 +92,7 @@ class DocumentFormat:
             errors = "surrogateescape" if _KCAT_LINE.match(text) else "strict"  # kcat prints any bytes as they are
             return self._parse(number, text.decode("utf-8-sig", errors).strip(), errors)
         except UnicodeDecodeError:
-            raise Failure(f"line {number} {not_text('utf-8')}") from other_encodings("utf-8")
+            raise Failure(f"line {number} {not_text('utf-8')}", needed_options=other_encodings("utf-8")) from None
         except json.JSONDecodeError as error:
             if text.lstrip().startswith(b"["):
                 raise Failure(

@@ -7,7 +7,7 @@ import codecs
 
 import click
 
-from cli.records.inputs.needed_options import CORRECTED, NeededOptions
+from cli.records.inputs.needed_options import CORRECTED
 from kraft_log.core.access.saved_text import encoding_of
 
 
@@ -22,9 +22,9 @@ def check_encoding(_: click.Context, __: click.Parameter, name: str | None) -> s
     return name
 
 
-def other_encodings(encoding: str) -> NeededOptions:
+def other_encodings(encoding: str) -> list[str]:
     """Return the choices after a line has turned out not to be text in this encoding."""
-    return NeededOptions(CORRECTED, "--encoding cp1252") if encoding == "utf-8" else NeededOptions(CORRECTED)
+    return [CORRECTED, "--encoding cp1252"] if encoding == "utf-8" else [CORRECTED]
 
 
 def not_text(encoding: str) -> str:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from fractions import Fraction
 from typing import Final
 
-from cli.records.inputs.needed_options import CORRECTED, NeededOptions
+from cli.records.inputs.needed_options import CORRECTED, RefusedValueError
 
 _DAY_NS: Final = 86_400 * 10**9
 _UNITS_NS: Final = {"seconds": 10**9, "millis": 10**6, "micros": 10**3, "nanos": 1, "spreadsheet": _DAY_NS}
@@ -35,6 +35,10 @@ _PLAIN_NUMBER: Final = re.compile(r"-?\d{1,30}(\.\d{1,30})?", re.ASCII)
 _DIGITS_OF_A_TIME: Final = re.compile(r"(\d{4})(\d\d)(\d\d)(?:(\d\d)(\d\d)(\d\d)?)?", re.ASCII)
 
 
+class AmbiguousTimeError(RefusedValueError, ValueError):
+    """A number can mean several times, and `--time-numbers` does not say which."""
+
+
 def time_count(number: str, time_type: str, meaning: str | None) -> int:
     """Return what Avro stores for `number` in a field of `time_type`. Raise ValueError if that is not clear.
 
@@ -50,10 +54,11 @@ def time_count(number: str, time_type: str, meaning: str | None) -> int:
         elif "timestamp" in time_type and number.isdecimal() and int(number) * unit_ns in _CLEAR_NS:
             return int(number)
         else:
-            raise ValueError(
+            raise AmbiguousTimeError(
                 f"the number {number} can mean several times: say what it is with --time-numbers seconds, millis, "
-                "micros, nanos, yyyymmdd or spreadsheet, or write it in ISO 8601"
-            ) from NeededOptions(*_fitting_options(number, time_type), CORRECTED)
+                "micros, nanos, yyyymmdd or spreadsheet, or write it in ISO 8601",
+                needed_options=[*_fitting_options(number, time_type), CORRECTED],
+            )
     if meaning == "yyyymmdd":
         time_ns = Fraction(_digits_ns(number))
     elif meaning == "spreadsheet":

@@ -18,6 +18,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from cli.records.inputs.line_runs import InputRun, Line, RunSplitter
+from cli.records.inputs.needed_options import options_for
 from cli.records.parquet import record_columns
 from cli.records.parquet.arrays import members_of, row_bytes
 from cli.records.parquet.avro_rows import avro_contents
@@ -239,7 +240,9 @@ class ParquetInput:
         except (UnfitValueError, pa.ArrowInvalid, pa.ArrowNotImplementedError, pa.ArrowTypeError) as error:
             if len(numbers) == 1:
                 place = f" (in {file_name})" if file_name else ""
-                raise Failure(printable(f"row {numbers[0]}{place}: {error}")) from None
+                raise Failure(
+                    printable(f"row {numbers[0]}{place}: {error}"), needed_options=options_for(error)
+                ) from None
         else:
             yield converted
             return
@@ -396,7 +399,7 @@ def _field_times_ms(array: pa.Array, field: TimeField) -> list[int | None]:
         values = json_values(array, None, field.name)
         return [field.timestamp_ms(None if value is None else text_of(value)) for value in values]
     except ValueError as error:
-        raise UnfitValueError(str(error)) from None
+        raise UnfitValueError(str(error), needed_options=options_for(error)) from None
 
 
 def _fill(contents: list[Any], mask: pa.Array, some: list[bytes]) -> None:

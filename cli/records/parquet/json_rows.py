@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 import pyarrow as pa
 
+from cli.records.inputs.needed_options import RefusedValueError
 from cli.records.parquet import time_texts
 from cli.records.parquet.arrays import members_of
 from cli.records.parquet.columns import Column
@@ -31,7 +32,7 @@ _EXACT_FLOATS_END: Final = 1 << 53
 _TEXT_KINDS: Final = ("string", "enum")
 
 
-class UnfitValueError(Exception):
+class UnfitValueError(RefusedValueError):
     """A value has no exact form in JSON, or does not fit its schema. The message says why."""
 
 

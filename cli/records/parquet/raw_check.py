@@ -4,7 +4,6 @@ from http import HTTPStatus
 from typing import NoReturn
 
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.records.inputs.needed_options import NeededOptions
 from cli.records.outputs.record_format import Headers
 from cli.records.parquet.decoding import Decoders
 from cli.records.parquet.json_rows import UnfitValueError
@@ -14,8 +13,9 @@ from schemas.framing import Frame, frame_of
 def refuse_id(part: str, schema_id: int) -> NoReturn:
     raise UnfitValueError(
         f"the export has not decoded the {part}, whose schema id {schema_id} may mean another schema here. "
-        "--schema-ids keep writes its bytes unchanged"
-    ) from NeededOptions("--schema-ids keep")
+        "--schema-ids keep writes its bytes unchanged",
+        needed_options=["--schema-ids keep"],
+    )
 
 
 class RawCheck:

@@ -10,7 +10,7 @@ from http import HTTPStatus
 
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.inputs.line_runs import InputRun
-from cli.records.inputs.needed_options import CORRECTED, NeededOptions
+from cli.records.inputs.needed_options import CORRECTED
 from cli.terminal.failure import ExitCode, Failure
 
 
@@ -50,5 +50,6 @@ def refusing_expired(
                     f"delete it at once: count from the write with `kraft topic config {topic} -c "
                     "retention.waits=true`, raise the limit, or accept the loss with --allow-expiry",
                     ExitCode.CONFLICT,
-                ) from NeededOptions(CORRECTED, "--allow-expiry")
+                    needed_options=[CORRECTED, "--allow-expiry"],
+                )
         yield run

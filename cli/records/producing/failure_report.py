@@ -25,7 +25,7 @@ def failure_report(
 ) -> str:
     """Return the report. If any record may be written, try to save a file, and name the commands that use it.
 
-    `descriptor` is that of stdin, if the records came from there. `choices` are those of `NeededOptions`, or None.
+    `descriptor` is that of stdin, if the records came from there. `choices` are the failure's `needed_options`.
     """
     if descriptor is not None and os.isatty(descriptor) and not (producer.doubts or producer.resume_point().later):
         return f"{count(producer.receipts.records, 'record')} acknowledged"  # nobody types the same lines again

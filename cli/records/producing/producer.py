@@ -29,7 +29,7 @@ from cli.client.command_session import CommandSession, failure_of, run_or_fail
 from cli.client.concurrent_requests import AT_ONCE_FIRST, AT_ONCE_MAX, ConcurrentRequests
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.inputs.line_runs import RUN_RECORDS, InputRun, RunScale
-from cli.records.inputs.needed_options import CORRECTED, NeededOptions
+from cli.records.inputs.needed_options import CORRECTED
 from cli.records.producing.resumption import ResumePoint
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.links.sizes import RUN_TARGET_S, batch_slices
@@ -314,7 +314,8 @@ class Producer:
             f"{options.noun} {line.number} is of partition {partition}, but topic {options.topic} has only 0 to {last}:"
             " --by-key chooses others",
             ExitCode.NOT_FOUND,
-        ) from NeededOptions("--by-key", CORRECTED)
+            needed_options=["--by-key", CORRECTED],
+        )
 
     def _look_up_leaders(self) -> None:
         """Find out again which partitions take records, because a batch can't change its partition once it is sent."""

@@ -13,7 +13,6 @@ import pytest
 
 from cli.main import run
 from cli.records.inputs import read_ahead
-from cli.records.inputs.needed_options import choices_after
 from tests.schemas.examples import record, text_of
 from tests.waiting import wait_until
 
@@ -187,10 +186,3 @@ def test_p7_a_resume_without_the_needed_option_keeps_its_file(site):
     assert "add --schema-ids keep" in site.produce(topic, resumed, content)[1]
     assert site.produce(topic, (*resumed, "--schema-ids", "keep"), content)[0] == 0
     assert site.values(topic) == [b"%d" % number for number in range(GOOD_COUNT + 1)]
-
-
-def test_errors_that_cause_each_other_name_no_option():
-    first, second = OSError(), OSError()
-    first.__cause__ = second
-    second.__context__ = first
-    assert choices_after(first) is None
