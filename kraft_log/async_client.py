@@ -373,7 +373,8 @@ class AsyncConsumer:
         """Mark the previous record as finished, and wait for the next record. A cancelled wait loses no record.
 
         The previous record is not finished, but comes again, if the task that asked for it was cancelled or has failed.
-        A read-ahead, which runs this in a task while you handle the previous record, raises RuntimeError.
+        If this runs in a task that has neither entered the block nor taken the previous record, that record is finished
+        only by the next request, by `commit`, or by a clean end of the block.
         """
         self._holder = TaskHolder.current(self._holder)
         return self._next(self._holder)
@@ -395,9 +396,9 @@ class AsyncConsumer:
 
     async def _poll(self, timeout_s: float, holder: TaskHolder | None) -> Record | None:
         # This may run in a task of its own, while the task that has asked handles its last record, or has failed at it.
-        if (holder is None or holder.is_waiting()) and (record := self._member.take_at_once(None, holder)) is not None:
+        if holder and holder.is_running() and (record := self._member.take_at_once(None, holder)) is not None:
             return record
-        return await self._member.take_one(timeout_s=timeout_s, holder=holder)
+        return await self._member.take_one(timeout_s=timeout_s, holder=holder or TaskHolder.current())
 
     async def commit(self) -> bool:
         """Commit all records that you have taken. Returns False if some will be redelivered. See `Consumer.commit`."""
@@ -432,9 +433,9 @@ class _Loop:
         return self._next(self._holder)
 
     async def _next(self, holder: TaskHolder | None) -> Record:
-        if (holder is None or holder.is_waiting()) and (record := self._member.take_at_once(self, holder)) is not None:
+        if holder and holder.is_running() and (record := self._member.take_at_once(self, holder)) is not None:
             return record
-        if (record := await self._member.take_one(holder=holder, loop=self)) is None:
+        if (record := await self._member.take_one(holder=holder or TaskHolder.current(), loop=self)) is None:
             raise StopAsyncIteration
         return record
 
@@ -456,6 +457,7 @@ class _Batches:
         return self._next(TaskHolder.current())
 
     async def _next(self, holder: TaskHolder | None) -> list[Record]:
+        holder = holder or TaskHolder.current()
         records = await self._member.take(self._max_records, fill_s=self._wait_s, holder=holder, loop=self._loop)
         if not records:
             raise StopAsyncIteration

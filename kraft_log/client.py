@@ -323,7 +323,9 @@ class Client(BaseClient):
         A record is finished when the loop asks for the next record, or when the block ends without an exception. Only
         finished records are committed. So a record is delivered again if an exception leaves the `with` block, but not
         if you catch the exception inside the block. With `auto_commit=False`, only your call of `commit` commits.
-        Ask for the next record only after you have handled the last one. A read-ahead raises RuntimeError.
+
+        If you ask for records in another thread than the one that has entered the block, call `commit` after you have
+        handled them. Otherwise each record is finished one request later, and the last record is delivered again.
 
         When a member joins or leaves, the group waits until this consumer has finished its current record. If that
         takes longer than `rebalance_timeout_s`, the record goes to another member. If this consumer is killed or cut

@@ -1,6 +1,7 @@
 """The records that a member of a group has polled and not yet committed. No I/O and no clock.
 
 A record is first *polled*, then *in hand* while the application works on it, and then *finished* until it is committed.
+A request that may be a read-ahead does not finish the records in hand, but leaves them *deferred* until the next one.
 
 Invariants:
 - The records of a partition are handed out in their order, and only finished records are offered for a commit.
@@ -49,6 +50,9 @@ class HeldRecords:
     def __init__(self, *, auto_commit: bool) -> None:
         self._polled: deque[Run] = deque()
         self._in_hand: Sequence[Run] = ()
+        self._may_be_unseen = False
+        """Whether the records in hand were taken by a request that may be a read-ahead."""
+        self._deferred: Sequence[Run] = ()
         self._finished: Ranges = {}
         self._must_release = False
         self._loan: _Loan | None = None
@@ -77,6 +81,17 @@ class HeldRecords:
         return self._in_hand
 
     @property
+    def deferred(self) -> Sequence[Run]:
+        self._end_loan()
+        return self._deferred
+
+    @property
+    def unfinished(self) -> Sequence[Run]:
+        """The records that the application has taken and not finished, in the order in which it took them."""
+        with self._mutex:
+            return (*self.deferred, *self._in_hand)
+
+    @property
     def finished(self) -> Ranges:
         self._end_loan()
         return self._finished
@@ -96,12 +111,12 @@ class HeldRecords:
     def is_empty(self) -> bool:
         """Whether every record that the member has polled is committed."""
         with self._mutex:
-            return not (self.polled or self.in_hand or self.finished)
+            return not (self.polled or self.unfinished or self.finished)
 
     @property
     def awaits_commit(self) -> bool:
-        """Whether there are finished records that only the application may commit, by hand or in an atomic batch."""
-        return bool(self.finished) and (self.is_in_batch or not self._auto_commit)
+        """Whether there are earlier records that only the application may commit, by hand or in an atomic batch."""
+        return bool(self.finished or self._deferred) and (self.is_in_batch or not self._auto_commit)
 
     def check_not_interrupted(self) -> None:
         """Raise RuntimeError in a signal handler that has interrupted a change of these records."""
@@ -118,7 +133,7 @@ class HeldRecords:
             self._end_loan()
             self._skipped.setdefault(partition, []).append(first)
 
-    def take(self, count: int, *, takes_fewer: bool) -> Sequence[Run]:
+    def take(self, count: int, *, takes_fewer: bool, may_read_ahead: bool = False) -> Sequence[Run]:
         """Hand out the next `count` records, or with `takes_fewer` as many as there are. The result may be empty.
 
         Raises RuntimeError if records are in hand, because another caller has taken them since this one's `finish`.
@@ -143,6 +158,7 @@ class HeldRecords:
                     return ()
             if self._auto_commit and not self.is_in_batch:
                 self.is_void = False
+            self._may_be_unseen = may_read_ahead
             # The exception of a signal handler must not come between these changes, so they are one call into C.
             changes = [(setattr, self, "_in_hand", taken), *[(polled.popleft,)] * len(taken), (polled.extendleft, rest)]
             deque(starmap(call, changes), maxlen=0)
@@ -151,26 +167,29 @@ class HeldRecords:
     def lend(self) -> Iterator[Record]:
         """Return an iterator over the next records in the run of the one record in hand, for a loop to take.
 
-        Each step of it counts as `finish` and `take(1)`. It ends as soon as anything else uses this object, and it is
-        empty if something needs attention.
+        Each step of it repeats the last request: it counts as `finish` or `defer`, and then `take(1)`. It ends as soon
+        as anything else uses this object, and it is empty if something needs attention.
         """
         with self._mutex:
             polled = self.polled
             if len(self._in_hand) != 1 or not polled or self._must_release or self.is_void or not _has_gil():
                 return iter(())
-            [done] = self._in_hand
+            if len(self._deferred) != int(self._may_be_unseen):
+                return iter(())
             run = polled[0]
-            partition = done.topic, done.partition
+            partition = run.topic, run.partition
             _, finished_end = self._finished.get(partition, (0, 0))
-            is_usual = len(done) == 1 and done.offset >= finished_end and partition not in self._skipped
-            if not is_usual or run.fields is not done.fields:
+            for done in (*self._deferred, *self._in_hand):
+                if len(done) != 1 or done.fields is not run.fields or done.offset < finished_end:
+                    return iter(())
+            if partition in self._skipped:
                 return iter(())
             count = min(len(run), LOAN_RECORDS_MAX)
             self._loan = _Loan(count, repeat(run.topic, count), [])
             return run.part(0, count).records(self._loan.tickets)
 
     def _end_loan(self) -> None:
-        """Book the records that the loop has taken: the last one is in hand, and those before it are finished.
+        """Book the records that the loop has taken: they replace those in hand and those that are deferred.
 
         If the exception of a signal handler interrupts this method, the next call does all of it again.
         """
@@ -184,15 +203,19 @@ class HeldRecords:
             if not (count := loan.records_count - len(loan.unused)):
                 self._loan = None
                 return
-            [done] = self._in_hand
             run = self._polled[0]
             partition = run.topic, run.partition
-            first, _ = self._finished.get(partition, (done.offset, 0))
-            end = run.part(0, count - 1).next_offset if count > 1 else done.next_offset
-            in_hand = [run.part(count - 1, count)]
+            earlier = (*self._deferred, *self._in_hand)
+            first, _ = self._finished.get(partition, (earlier[0].offset, 0))
+            # The last record that is finished, then the one that is deferred if there is any, then the one in hand.
+            indexes = range(count - len(earlier) - 1, count)
+            done, *deferred, last = [earlier[at] if at < 0 else run.part(at, at + 1) for at in indexes]
+            end = done.next_offset
+            in_hand = [last]
             rest = run.part(count)
             # These lines make no call, so the exception of a signal handler can't come between them.
             self._finished[partition] = first, end
+            self._deferred = deferred
             self._in_hand = in_hand
             self._polled[0] = rest
             if rest.start == rest.end:
@@ -200,18 +223,39 @@ class HeldRecords:
             self._loan = None
 
     def finish(self) -> None:
-        """Mark the records in hand as finished."""
+        """Mark all records that the application has taken as finished."""
         with self._mutex:
-            for run in self.in_hand:
-                partition = run.topic, run.partition
-                start = self._start_of(run) if self._skipped else run.offset
-                first, end = self._finished.get(partition, (start, start))
-                # The member has lost the partition and got it back, so it has begun again at the committed offset.
-                if run.offset < end:
-                    first = start
-                    self.is_void = self.is_in_batch
-                self._finished[partition] = first, run.next_offset
+            self._end_loan()
+            self._add_finished((*self._deferred, *self._in_hand))
+            self._deferred = self._in_hand = ()
+
+    def defer(self) -> None:
+        """Mark the deferred records as finished, and defer those in hand."""
+        with self._mutex:
+            self._add_finished(self.deferred)
+            self._deferred = self._in_hand
             self._in_hand = ()
+
+    def finish_seen(self) -> Sequence[Run]:
+        """Do as `finish`, except for records that a read-ahead may have taken. Return those."""
+        with self._mutex:
+            if self._may_be_unseen:
+                self._add_finished(self.deferred)
+                self._deferred = ()
+            else:
+                self.finish()
+            return self._in_hand
+
+    def _add_finished(self, runs: Sequence[Run]) -> None:
+        for run in runs:
+            partition = run.topic, run.partition
+            start = self._start_of(run) if self._skipped else run.offset
+            first, end = self._finished.get(partition, (start, start))
+            # The member has lost the partition and got it back, so it has begun again at the committed offset.
+            if run.offset < end:
+                first = start
+                self.is_void = self.is_in_batch
+            self._finished[partition] = first, run.next_offset
 
     def _start_of(self, run: Run) -> int:
         """Return the run's offset, or the start of the gap before it, which an atomic commit must cover too."""
@@ -222,11 +266,11 @@ class HeldRecords:
         return min([run.offset, *skipped])
 
     def put_back(self) -> None:
-        """Make the records in hand the next ones to be handed out. An open atomic batch decides about them itself."""
+        """Make the unfinished records the next ones to be handed out, unless an atomic batch is open."""
         with self._mutex:
             if not self.is_in_batch:
-                self.polled.extendleft(reversed(self.in_hand))
-                self._in_hand = ()
+                self.polled.extendleft(reversed(self.unfinished))
+                self._deferred = self._in_hand = ()
 
     def ranges(self) -> Ranges:
         """Return all finished records."""
@@ -237,7 +281,7 @@ class HeldRecords:
         """Return the offset after the last polled record, for each partition that has uncommitted records."""
         with self._mutex:
             ends = {partition: end for partition, (_, end) in self.finished.items()}
-            return ends | {(run.topic, run.partition): run.next_offset for run in (*self.in_hand, *self.polled)}
+            return ends | {(run.topic, run.partition): run.next_offset for run in (*self.unfinished, *self.polled)}
 
     def ranges_due(self) -> Ranges:
         """Return the finished records that the member may commit by itself."""
@@ -261,9 +305,12 @@ class HeldRecords:
                     self.finished[partition] = committed, end
 
     def prepare_release(self) -> bool:
-        """Drop the polled records and return True if a rebalance waits, and nothing is in hand or uncommitted."""
+        """Drop the polled records and return True if a rebalance waits, and nothing is in hand or can be committed.
+
+        Deferred records do not hold the release up, because the request that would finish them may never come.
+        """
         with self._mutex:
-            if not self.must_release or self.in_hand or self.finished:
+            if not self.must_release or self.in_hand or self.finished or self.awaits_commit:
                 return False
             self.polled.clear()
             return True
@@ -276,9 +323,12 @@ class HeldRecords:
 
         with self._mutex:
             in_hand = [run for run in self.in_hand if stays((run.topic, run.partition))]
+            deferred = [run for run in self._deferred if stays((run.topic, run.partition))]
             finished = {partition: span for partition, span in self.finished.items() if stays(partition)}
-            self.is_void |= len(in_hand) < len(self.in_hand) or (self.awaits_commit and finished != self.finished)
+            drops_unfinished = len(deferred) + len(in_hand) < len(self.unfinished)
+            self.is_void |= drops_unfinished or (self.awaits_commit and finished != self.finished)
             self.losses_count += finished != self.finished
+            self._deferred = deferred
             self._in_hand = in_hand
             self._finished = finished
             self._polled = deque(run for run in self._polled if stays((run.topic, run.partition)))

@@ -4,13 +4,14 @@ Invariants:
 - Only records that the application has finished are committed. Python can't tell a `break` from an exception that was
   caught around the loop, so the records that a loop has left in hand are not finished. No record
   is committed from inside a call that still holds its output in memory (`gathering.py`).
-- A request for more records is refused if the records in hand may still be in use, as far as the member can see that:
-  in a read-ahead by a task (`holders.py`) or by a pool of threads.
+- A request finishes the records in hand only if it runs in the thread or task that has entered the block, or in the
+  task that has taken them. Any other request may be a read-ahead. It defers them until the next request, and the end of
+  the block does not finish the records that it returns. So a read-ahead of one record loses nothing.
 - No record is skipped. The instance moves its position past every record that it sends. So the member drops a polled
   record only if that position is given up too: when the instance or the partition is lost, or the coordinator has
   rewound the position. `instance.py` says what becomes of the records of a lost answer.
 - A partition changes hands between two records (G5). In a rebalance the member lets the application finish what it has
-  in hand, commits, drops the other records, and only then releases its partitions.
+  in hand, commits, drops the other records, and only then releases its partitions. Deferred records are given back.
 """
 
 from __future__ import annotations
@@ -18,10 +19,9 @@ from __future__ import annotations
 import contextlib
 import math
 import os
-import sys
 import weakref
 from threading import get_ident
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kraft_log._clock import monotonic, present_clock
 from kraft_log._durations import in_seconds
@@ -31,7 +31,6 @@ from kraft_log.core.consuming.instance import Instance
 from kraft_log.core.consuming.member_notices import Notices
 from kraft_log.core.consuming.runs import records_of
 from kraft_log.core.producing.gathering import check_not_gathering, gathering_call
-from kraft_log.core.producing.rows import application_level
 from kraft_log.core.protocol.error_codes import (
     DAMAGED,
     INSTANCE_NOT_FOUND,
@@ -76,12 +75,6 @@ LAST_COMMIT_S: Final = 20.0
 """How long it tries to commit while nodes answer, as when a new coordinator loads. Kubernetes kills after 30 s."""
 _NEEDS_NEW_INSTANCE: Final = frozenset({INSTANCE_NOT_FOUND, TOPIC_NOT_FOUND})
 """The errors of a poll or a commit after which the member joins again. A new instance waits for a missing topic."""
-_POOL_MODULES: Final = ("concurrent.futures.thread", "multiprocessing.pool")
-_READ_AHEAD: Final = (
-    "the consumer can't read ahead, or serve several tasks or threads at once: this request would commit the last "
-    "record, whose handling may still fail. Ask for the next record where you have handled the last one, or call "
-    "commit() first. To handle several records at a time, use batches(). In asyncio, use AsyncClient."
-)
 _members: Final[weakref.WeakSet[ClientMember]] = weakref.WeakSet()
 
 
@@ -108,23 +101,14 @@ def check_max_records(max_records: int) -> None:
         raise ValueError(f"max_records must be a whole number from 1 on, not {max_records!r}")
 
 
-def _is_called_by_pool() -> bool:
-    """Whether a pool of threads calls the consumer itself, as in `submit(next, records)`, for another thread."""
-    caller = sys._getframe(application_level() - 1)  # noqa: SLF001 - inspect does the same, and is slow to import
-    return caller.f_globals.get("__name__") in _POOL_MODULES
-
-
 class Holder(Protocol):
     """The task that has asked for records. Threads have no holder, because Python does not say how a thread ended."""
 
-    def may_finish(self, previous: Any, owner: Any) -> bool:
-        """Whether this task's request shows that the holder `previous` is done with its records.
+    def running_task(self) -> object:
+        """Return the task that calls this method. A request may run in another task than the one that has made it."""
 
-        `owner` is the holder that has entered the block.
-        """
-
-    def note_delivery(self) -> None:
-        """Note that the task's request has got its records."""
+    def is_running(self) -> bool:
+        """Whether this is the task that calls this method."""
 
     def has_failed(self) -> bool:
         """Whether the task has ended by an exception or a cancellation."""
@@ -133,10 +117,15 @@ class Holder(Protocol):
         """Whether the task was cancelled, and is not the task that calls this method. It may still be cleaning up."""
 
     def is_interrupted(self) -> bool:
-        """Whether the task was cancelled, may not have seen its records, or still runs and is not the calling task."""
+        """Whether the task was cancelled, or still runs and is not the calling task."""
 
     def error(self) -> BaseException | None:
         """Return the exception that has ended the task, or None. A cancellation is no error."""
+
+
+def _runner(holder: Holder | None) -> object:
+    """Return the task in which an async call runs, or the id of the thread in which a blocking call runs."""
+    return get_ident() if holder is None else holder.running_task()
 
 
 class ClientMember:
@@ -174,8 +163,13 @@ class ClientMember:
         self._held = held or HeldRecords(auto_commit=auto_commit)
         self._instance = Instance(cluster, reading, self._held.positions)
         self._holder: Holder | None = None
-        self._owner: Holder | None = None
-        self._owner_thread = 0
+        self._holder_of_deferred: Holder | None = None
+        self._owner: object = None
+        """The `_runner` that has entered the block."""
+        self._taking_task: object = None
+        """The task in which the last request ran that has returned records."""
+        self._asking_task: object = None
+        """The task in which the last request ran."""
         self._loop: object = None
         """The iterator of the loop that has taken the records in hand, or None if no loop has taken them."""
         self._lent: Iterator[Record] = iter(())
@@ -220,8 +214,7 @@ class ClientMember:
         for topic in self._reading.topics:
             await self._cluster.size(topic)  # a member of a misspelt topic would wait for ever
         self._has_entered = True
-        self._owner = owner
-        self._owner_thread = get_ident()
+        self._owner = _runner(owner)
         try:
             await Background(self.runtime, self._join_alone()).result()
             self.runtime.spawn(self._keep_alive())
@@ -241,9 +234,10 @@ class ClientMember:
         self._put_back_abandoned()
         if not is_clean:
             self.stop()
-        elif not self._held.is_in_batch and not (self._holder is not None and self._holder.is_interrupted()):
+        elif not self._held.is_in_batch and not any(holder.is_interrupted() for holder in self._holders()):
             self.end_loop()
-            self._held.finish()
+            if (unseen := self._held.finish_seen()) and self._auto_commit:
+                self._notices.warn_of_unseen(unseen)
         self._left.set()
         self.stop_lending()
         try:
@@ -299,7 +293,10 @@ class ClientMember:
         if not (runs := await self.take_runs(timeout_s=timeout_s, holder=holder, loop=loop)):
             return None
         [record] = records_of(runs)
-        self._lent_thread = 0 if self._serves_pool() else get_ident()
+        if holder is not None and (self._held.deferred or not holder.is_running()):
+            self.stop_lending()  # the holder's next request would not be of the same kind as this one
+            return record
+        self._lent_thread = get_ident()
         self._lent = self._held.lend()
         self._clock = present_clock()
         until_s = self._instance.confirmed_s + CONFIRMED_S
@@ -325,15 +322,13 @@ class ClientMember:
         holder: Holder | None = None,
         loop: object = None,
     ) -> Sequence[Run]:
-        """Mark the records in hand as finished, and wait for up to `count` more. The caller must not change the result.
+        """Finish or defer the records in hand, and wait for up to `count` more. The caller must not change the result.
 
         Once there is a record, it waits up to `fill_s` for the others. The result is empty if the member is stopped, or
         after `timeout_s`. With `awaits_answer`, the timeout does not interrupt a request, so that an unreachable
         cluster raises an error and is not mistaken for an empty topic.
 
         `loop` is the iterator of the calling loop. Records that another loop has left in hand come again.
-
-        Raises RuntimeError for a read-ahead, and leaves the records in hand.
         """
         self._check_entered()
         if self._left.is_set():  # a task that was made in the block may begin only now
@@ -346,15 +341,7 @@ class ClientMember:
             self.end_loop()
             self._loop = loop
         held = self._held
-        if self._reads_ahead(holder):
-            if holder is not None:
-                await self.runtime.sleep(0)  # an eager task begins before its maker can wait for it
-                self._put_back_abandoned()
-            if self._left.is_set():
-                return ()
-            if self._reads_ahead(holder):
-                raise RuntimeError(_READ_AHEAD)
-        held.finish()
+        may_read_ahead = self._begin_request(holder)
         now_s = monotonic()
         if holder is not None and now_s >= self._commit_due_s:
             # A task that never waits would keep the event loop from committing until the polled records are used up.
@@ -362,7 +349,7 @@ class ClientMember:
             now_s = monotonic()
         # Nearly every call finds its records waiting, and is spared the cost of the loop below.
         is_usual = not (self.is_stopped or held.must_release) and self._is_confirmed(now_s)
-        if is_usual and (records := held.take(count, takes_fewer=False)):
+        if is_usual and (records := held.take(count, takes_fewer=False, may_read_ahead=may_read_ahead)):
             return self._hand_over(records, holder)
         deadline_s = now_s + timeout_s
         filled_s = math.inf
@@ -371,28 +358,42 @@ class ClientMember:
             if held.must_release and held.awaits_commit and self._yields_for_commit(can_return=timeout_s < math.inf):
                 break
             filled_s = min(filled_s, now_s + fill_s) if held.polled else math.inf
-            if self._is_confirmed(now_s) and (records := held.take(count, takes_fewer=now_s >= filled_s)):
+            if self._is_confirmed(now_s) and (
+                records := held.take(count, takes_fewer=now_s >= filled_s, may_read_ahead=may_read_ahead)
+            ):
                 return self._hand_over(records, holder)
             if has_stepped and now_s >= deadline_s and not (awaits_answer and self._step is not None):
                 break
             has_stepped = True
             await self._await_step(min(deadline_s, filled_s), may_wait=now_s < deadline_s or awaits_answer)
             now_s = monotonic()
+        self._loop = None  # a loop ends here by itself, and so has left no record behind
         return ()
 
-    def _reads_ahead(self, holder: Holder | None) -> bool:
-        """Whether the application may still be handling the records in hand, although it asks for more."""
-        is_doubtful = self._serves_pool() if holder is None else not holder.may_finish(self._holder, self._owner)
-        return is_doubtful and bool(self._held.in_hand)
-
-    def _serves_pool(self) -> bool:
-        return get_ident() != self._owner_thread and _is_called_by_pool()
+    def _begin_request(self, holder: Holder | None) -> bool:
+        """Finish the records in hand, or defer them and return True if the calling request may be a read-ahead."""
+        runner = _runner(holder)
+        may_read_ahead = runner not in (self._owner, self._taking_task)
+        if not may_read_ahead:
+            self._held.finish()
+        elif runner is not self._asking_task:  # a task that asks again after a timeout is still the same read-ahead
+            self._holder_of_deferred = self._holder
+            self._held.defer()
+        self._asking_task = None if holder is None else runner
+        return may_read_ahead
 
     def _hand_over(self, records: Sequence[Run], holder: Holder | None) -> Sequence[Run]:
-        self._holder = holder
         if holder is not None:
-            holder.note_delivery()
+            self._holder = holder
+            self._taking_task = holder.running_task()
         return records
+
+    def _holders(self) -> list[Holder]:
+        """Return the tasks that have asked for the unfinished records."""
+        if self._holder is None:
+            return []
+        pairs = (self._holder_of_deferred, self._held.deferred), (self._holder, self._held.in_hand)
+        return [holder for holder, records in pairs if holder is not None and records]
 
     async def _await_step(self, until_s: float, *, may_wait: bool) -> None:
         """Start the background work for the next records unless it runs, wait briefly, and raise its error."""
@@ -431,29 +432,30 @@ class ClientMember:
         return False
 
     def finish(self) -> None:
-        """Mark the records in hand as finished, unless the task that held them has failed."""
+        """Mark all taken records as finished, unless the task that held them has failed."""
         self._put_back_abandoned()
         self._held.finish()
 
     def _put_back_abandoned(self, *, only_if_ended: bool = False) -> None:
-        """Have the records in hand handed out again if their task has failed, or was cancelled and still cleans up.
+        """Have the unfinished records handed out again if their task has failed, or was cancelled and still cleans up.
 
         The background work passes `only_if_ended`, because `asyncio.timeout` cancels a task that then goes on.
         """
-        holder = self._holder
         held = self._held
-        if holder is None or not held.in_hand or held.is_in_batch:
+        if held.is_in_batch:
             return
-        if holder.has_failed() or (not only_if_ended and holder.is_being_cancelled()):
-            if (error := holder.error()) is not None:
-                self._notices.warn_of_abandoned(held.in_hand, error)
-            held.put_back()
+        for holder in self._holders():
+            if holder.has_failed() or (not only_if_ended and holder.is_being_cancelled()):
+                if (error := holder.error()) is not None:
+                    self._notices.warn_of_abandoned(held.unfinished, error)
+                held.put_back()
+                return
 
     def end_loop(self) -> None:
-        """Have the records handed out again that a loop has left in hand, because it may not have processed them."""
+        """Have the records handed out again that a loop has left unfinished, because it may have failed at them."""
         self._put_back_abandoned()
         held = self._held
-        if self._loop is not None and (records := held.in_hand) and not held.is_in_batch:
+        if self._loop is not None and (records := held.unfinished) and not held.is_in_batch:
             held.put_back()
             self._notices.warn_of_unconfirmed(records)
 
@@ -731,7 +733,7 @@ class ClientMember:
                 why = f"a rebalance has waited {self._reading.rebalance_timeout_s:g} s for this member, or {why}"
         elif error.code == TOPIC_NOT_FOUND:
             why = "one of the member's topics was deleted"
-        if self._held.in_hand or self._held.finished:
+        if self._held.unfinished or self._held.finished:
             why += ", so the last records may be redelivered"
         elif self.is_stopped:
             why = ""

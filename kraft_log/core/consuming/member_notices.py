@@ -69,6 +69,14 @@ class Notices:
             " the loop."
         )
 
+    def warn_of_unseen(self, records: Sequence[Run]) -> None:
+        """Say that these records will come again, because a read-ahead may have taken them."""
+        self.warn(
+            f"not committing {_name(records)}, so it comes again: it was taken in another task or thread than the one"
+            " that entered the `with` block. If you have handled it, call `commit()` on the consumer before the block"
+            " ends."
+        )
+
     def warn_of_abandoned(self, records: Sequence[Run], error: BaseException | None) -> None:
         """Say that these records will come again, because the task that held them has raised `error`."""
         self.warn(f"not committing {_name(records)}, because the task that worked on it has failed", error)

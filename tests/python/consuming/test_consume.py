@@ -288,7 +288,7 @@ async def test_the_record_of_a_task_that_has_not_finished_it_is_not_committed(kr
 
     async def work(records):
         with contextlib.suppress(*[asyncio.CancelledError] * (end == "catches the cancellation")):
-            while (await asyncio.wait_for(anext(records), 60)).text != "b":
+            while (await anext(records)).text != "b":
                 pass
             reached.set()
             if end == "raises":

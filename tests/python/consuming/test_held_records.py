@@ -116,3 +116,45 @@ def test_held_records_lose_nothing_after_a_signal_handler_has_raised_anywhere():
         assert left == list(range(6 - len(left), 6)), number
         assert len(handled) - 1 <= 6 - len(left) <= len(handled), number
     assert number > 50
+
+
+def test_requests_that_may_read_ahead_offer_all_but_the_last_two_records_for_a_commit():
+    chance = random.Random(2)
+    lent_count = 0
+    for _ in range(100):
+        runs = [
+            run_of(chance.randrange(2), sorted(chance.sample(range(20 * number, 20 * number + 20), 12)))
+            for number in range(4)
+        ]
+        held = holding(*runs)
+        records = records_of(runs)
+        handed = []
+        lent = iter(())
+        for _ in range(chance.randrange(1, len(records))):
+            if (following := next(lent, None)) is not None:
+                handed.append(following)
+                lent_count += 1
+            else:
+                held.defer()
+                handed += records_of(held.take(1, takes_fewer=True, may_read_ahead=True))
+                lent = held.lend()
+            if chance.random() < 0.2:
+                assert held.ranges_due() == ranges_of(handed[:-2])
+                assert records_of(held.unfinished) == handed[-2:]
+        assert handed == records[: len(handed)]
+        assert records_of(held.finish_seen()) == handed[-1:]
+        assert held.ranges_due() == ranges_of(handed[:-1])
+    assert lent_count > 1000
+
+
+def test_a_deferred_record_is_not_committed_with_the_positions_and_voids_a_commit_if_it_is_given_back():
+    held = holding(run_of(0, [4]))
+    held.take(1, takes_fewer=False)
+    held.defer()
+    assert not held.is_empty
+    assert held.positions() == {("t", 0): 5}
+    held.must_release = True
+    assert held.prepare_release()
+    held.forget()
+    assert held.is_void
+    assert held.is_empty

@@ -1,29 +1,69 @@
 """Lets one blocking test drive `Client` and `AsyncClient`, and a proxy that loses answers."""
 
 import asyncio
+import concurrent.futures
 import contextlib
+import functools
 import inspect
 import socket
 import threading
 
-from kraft_log import AsyncClient, Client
+from kraft_log import AsyncClient, AsyncConsumer, Client
 from kraft_log.api import AsyncApi
+
+
+class OneTask:
+    """Runs a consumer's calls in one task, as a plain program does. A call that overlaps another gets its own task."""
+
+    def __init__(self, loop):
+        self._loop = loop
+        self._calls = asyncio.Queue()
+        self._is_free = threading.Lock()
+        self._serving = None
+
+    def submit(self, call):
+        if self._serving is None or not self._is_free.acquire(blocking=False):
+            return asyncio.run_coroutine_threadsafe(call, self._loop)
+        outcome = concurrent.futures.Future()
+        self._loop.call_soon_threadsafe(self._calls.put_nowait, (call, outcome))
+        return outcome
+
+    def start(self):
+        self._serving = self._serving or asyncio.run_coroutine_threadsafe(self._serve(), self._loop)
+
+    def end(self):
+        serving, self._serving = self._serving, None
+        if serving is not None:
+            self._loop.call_soon_threadsafe(self._calls.put_nowait, None)
+            serving.result()
+
+    async def _serve(self):
+        while (asked := await self._calls.get()) is not None:
+            call, outcome = asked
+            try:
+                settle = functools.partial(outcome.set_result, await call)
+            except Exception as error:  # noqa: BLE001 - the caller gets it
+                settle = functools.partial(outcome.set_exception, error)
+            self._is_free.release()
+            settle()
 
 
 class Blocking:
     """Gives an object of the async client the methods of its blocking twin; its loop runs in another thread."""
 
-    def __init__(self, twin, loop):
+    def __init__(self, twin, loop, task=None):
         self._twin, self._loop = twin, loop
+        self._task = task or OneTask(loop)
 
     def _run(self, function, *arguments, **keywords):
         async def call():
             result = function(*arguments, **keywords)
             return await result if inspect.isawaitable(result) else result
 
-        result = asyncio.run_coroutine_threadsafe(call(), self._loop).result()
+        result = self._task.submit(call()).result()
         is_async = hasattr(result, "__aenter__") or hasattr(result, "__anext__") or isinstance(result, AsyncApi)
-        return Blocking(result, self._loop) if is_async else result
+        task = self._task if isinstance(self._twin, AsyncConsumer) or result is self._twin else None
+        return Blocking(result, self._loop, task) if is_async else result
 
     def __getattr__(self, name):
         member = self._run(getattr, self._twin, name)
@@ -38,10 +78,20 @@ class Blocking:
         return self._run(self._twin.work, topics, lambda job: asyncio.to_thread(handler, job), **keywords)
 
     def __enter__(self):
-        return self._run(self._twin.__aenter__)
+        if not isinstance(self._twin, AsyncConsumer):
+            return self._run(self._twin.__aenter__)
+        self._task.start()
+        try:
+            return self._run(self._twin.__aenter__)
+        except BaseException:
+            self._task.end()
+            raise
 
     def __exit__(self, *error):
-        return self._run(self._twin.__aexit__, *error)
+        try:
+            return self._run(self._twin.__aexit__, *error)
+        finally:
+            self._task.end()
 
     def __iter__(self):
         return self._run(aiter, self._twin)
