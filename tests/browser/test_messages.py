@@ -8,7 +8,8 @@ import subprocess
 import pytest
 from playwright.async_api import expect
 
-from tests.browser.controls import ask
+from cli.records.inputs.record_documents import begins_other_export
+from tests.browser.controls import ask, pasted
 from tests.browser.messages_page import TOPICS, address, create, octets, rows, text, write
 from tests.faults.harness.cluster import KRAFT
 
@@ -171,8 +172,8 @@ async def test_an_error_says_what_the_api_says_and_keeps_what_was_typed(tab, clu
     await expect(tab.get_by_role("alert")).to_contain_text("topic 'none' does not exist")
 
 
-def produce_from(cluster, topic, file):
-    command = [KRAFT, "-b", cluster.servers, "produce", topic, "--input", "ndjson"]
+def produce_from(cluster, topic, file, *options):
+    command = [KRAFT, "-b", cluster.servers, "produce", topic, "--input", "ndjson", *options]
     return subprocess.run(command, input=file.read_bytes(), capture_output=True, check=True).stdout.decode()
 
 
@@ -225,6 +226,31 @@ async def test_a_saved_list_whose_keys_are_numbers_of_eight_bytes_is_imported_wi
         path = f"{TOPICS}/numbered-copy/partitions/0/records?offset=0&format=binary"
         copied = client.request("GET", path).json()["records"]
     assert [base64.b64decode(record["key"]["data"]) for record in copied] == keys
+
+
+@pytest.mark.parametrize("part", ["key", "value"])
+async def test_the_export_dialog_names_the_option_that_each_of_its_files_needs(tab, cluster, tmp_path, part):
+    topic = f"counted-{part}s"
+    create(cluster, topic)
+    write(cluster, topic, {"key": text("tea"), "value": text("tea"), part: octets((20_000_000).to_bytes(8))})
+    await tab.goto(address(cluster, topic, "&contains=tea"))
+    await expect(rows(tab)).to_have_count(1)
+    await tab.get_by_role("button", name="Export").click()
+    dialog = tab.get_by_role("dialog")
+    advice = await dialog.get_by_text("Import that file").all_inner_texts()
+    await pasted(dialog.locator("pre"), tmp_path)
+    async with tab.expect_download() as saving:
+        await tab.get_by_role("button", name="Save").click()
+    files = [await (await saving.value).path(), tmp_path / f"{topic}.jsonl"]
+    named = [re.search(r"--input ndjson([^,.]*)", sentence)[1].split() for sentence in advice]
+    assert named == [[] if part == "key" else ["--schema-ids", "keep"], ["--schema-ids", "keep"]]
+    create(cluster, f"{topic}-copy")
+    for file, options in zip(files, named, strict=True):
+        assert "Wrote 1 record" in produce_from(cluster, f"{topic}-copy", file, *options)
+        if options:
+            with pytest.raises(subprocess.CalledProcessError):
+                produce_from(cluster, f"{topic}-copy", file)
+    assert begins_other_export(files[0].read_bytes())
 
 
 async def test_committed_offsets_can_be_read(tab, cluster, orders):

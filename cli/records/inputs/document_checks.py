@@ -14,11 +14,11 @@ if TYPE_CHECKING:
     from cli.records.inputs.key_partitions import KeyPartitions
     from cli.records.inputs.line_runs import Line
 
-_COUNT: Final = re.compile(rb'"partitions_count": ?(\d+)[,}]')
-_OTHER_SIGNS: Final = (b'"key_schema_id"', b'{"event":"start"', b"\nid: ")
+_COUNT: Final = re.compile(rb'"partitions_count"\s*:\s*(\d+)\D')
+_OTHER_SIGNS: Final = (b'"key_schema_id"', b'"timestamp_type"')
 """Lines with one of these may be refused although they name no other number of partitions."""
 _ID_SIGNS: Final = {
-    b'"base64":': re.compile(rb'"base64": ?"A[A-P](?!AAAA[A-D])'),
+    b'"base64"': re.compile(rb'"base64"\s*:\s*"A[A-P](?!AAAA[A-D])'),
     b"\\u0000": re.compile(rb'\\u0000(?<="\\u0000)(?!(\\u0000){4})'),
 }
 """How bytes begin that may have a schema id, in base64 and as text: with a zero byte, but not with five.
@@ -75,10 +75,10 @@ class DocumentChecks:
             return True
         overlap = b""
         for piece in pieces:
-            joined = overlap + piece
+            joined = overlap + piece.replace(b"\0", b"")  # PowerShell saves an export as UTF-16
             if self._may_split_keys(joined) or self._may_lack_labels(joined):
                 return True
-            overlap = piece[-_OVERLAP_BYTES:]
+            overlap = joined[-_OVERLAP_BYTES:]
         return False
 
     def _may_split_keys(self, piece: bytes) -> bool:

@@ -11,7 +11,9 @@ from cli.terminal.failure import Failure
 from kraft_log.core.access.saved_text import MARKED_ENCODINGS
 from wire.file_magics import AVRO, MAGICS, OFFICE, PARQUET, ZIP, binary_file_of, may_become_magic
 
-PRINTED_RECORD: Final = re.compile(rb'\{"(topic_name": ?"|topic":"[\w.-]+","partition":|event":"start","id":"\d)')
+PRINTED_RECORD: Final = re.compile(
+    rb'\{\s*"(topic_name":\s*"|topic":\s*"[\w.-]+",\s*"partition":|event":\s*"start",\s*"id":\s*"\d)'
+)
 _PARQUET: Final = "for a record of each row, use kraft produce TOPIC --input parquet FILE"
 _WORKBOOK: Final = "save the sheet as CSV, and use kraft produce TOPIC --input csv < FILE"
 _WAYS: Final = {

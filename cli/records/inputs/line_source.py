@@ -199,7 +199,7 @@ def runs(
     notice: Callable[[str], None] = lambda _: None,
     scale: RunScale | None = None,
 ) -> Iterator[InputRun]:
-    """Yield the records of the input in order, grouped into runs.
+    """Yield the records of the input in order, grouped into runs. All records before a Failure are yielded.
 
     The input is the pieces `ahead`, and then what the descriptor has. If `encoding` is given, the input is converted
     from it to UTF-8. `notice` is called with a hint if the input seems to need another option.
@@ -211,9 +211,14 @@ def runs(
         texts = source.read()
         if texts and count == 0 and (hint := parser.advice(texts[0], delimiter, encoding)) is not None:
             notice(hint)
-        for start in range(0, len(texts), _BLOCK_LINES):
-            for records in _parse(parser, count + start + 1, texts[start : start + _BLOCK_LINES]):
-                yield from splitter.add(records)
+        try:
+            for start in range(0, len(texts), _BLOCK_LINES):
+                for records in _parse(parser, count + start + 1, texts[start : start + _BLOCK_LINES]):
+                    yield from splitter.add(records)
+        except Failure:
+            if not splitter.is_empty:
+                yield splitter.take()
+            raise
         count += len(texts)
         fault = source.fault
         is_overdue = time.monotonic() > splitter.scale.due_s

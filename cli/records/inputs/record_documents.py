@@ -29,7 +29,7 @@ _OWN_FIELDS: Final = frozenset({"topic_name", "partition_id", "offset", "timesta
 _LABEL_FIELDS: Final = frozenset({"key_schema", "value_schema", "key_schema_id", "partitions_count"})
 _STREAM_FIELDS: Final = _OWN_FIELDS | {"timestamp_type"}
 _KCAT_FIELDS: Final = frozenset({"topic", "partition", "offset", "tstype", "ts", "broker", "headers", "key", "payload"})
-_KCAT_LINE: Final = re.compile(rb'\{"topic":"[\w.-]+","partition":\d')
+_KCAT_LINE: Final = re.compile(rb'\s*\{\s*"topic"\s*:\s*"[\w.-]+"\s*,\s*"partition"\s*:\s*\d')
 _SERVER_SENT: Final = re.compile(r"(?P<field>retry|id|event|data): ?(?P<text>.*)|:.*")
 _NOTICES: Final = ("start", "progress", "gap", "end")
 _TYPES: Final = ("STRING", "JSON", "BINARY")
@@ -98,7 +98,8 @@ class DocumentFormat:
                 raise Failure(
                     f"line {number} begins an array: expected documents of kraft consume --format ndjson"
                 ) from None
-            raise Failure(f"line {number} is not JSON: {error.msg} at character {error.pos + 1}") from None
+            cause = error.msg.removesuffix(" at")
+            raise Failure(f"line {number} is not JSON: {cause} at character {error.pos + 1}") from None
         except RecursionError:
             raise Failure(f"line {number} is nested too deeply") from None
         except ValueError as error:
@@ -164,7 +165,7 @@ class DocumentFormat:
         is_export = True
         if "payload" in document:
             line = _kcat_line(number, document, text, errors)
-        elif "timestamp_type" in document or any(_is_typed(document.get(name)) for name in ("key", "value")):
+        elif _is_of_stream(document):
             line = _stream_line(number, document, text)
             source_count = self._stream_count
         else:
@@ -175,6 +176,22 @@ class DocumentFormat:
     def _note_offsets(self, offsets: str) -> None:
         """Take note of a stream's id, which has an offset for each partition."""
         self._stream_count = offsets.count(",") + 1 if "," in offsets else None
+
+
+def begins_other_export(first: bytes) -> bool:
+    """Return whether an input with this first line is an export of kcat, of a stream or of the console."""
+    text = first.decode("utf-8-sig", "replace").strip()
+    if _SERVER_SENT.fullmatch(text):
+        return True
+    try:
+        document = json.loads(text)
+    except (ValueError, RecursionError):
+        return False
+    if not isinstance(document, dict):
+        return False
+    # The console saves the fields of `kraft consume`, which leaves this one out unless it has a number.
+    is_of_console = "key_schema_id" in document and document["key_schema_id"] is None
+    return is_of_console or "payload" in document or _is_notice(document) or _is_of_stream(document)
 
 
 def _own_line(number: int, document: dict[str, Any], text: str) -> Line:
@@ -253,6 +270,10 @@ def _is_notice(document: dict[str, Any]) -> bool:
     """Return whether the document is a status line of a stream, and not a record. Such a line has offsets as its id."""
     offsets = document.get("id")
     return document.get("event") in _NOTICES and isinstance(offsets, str) and not offsets.strip("0123456789,-")
+
+
+def _is_of_stream(document: dict[str, Any]) -> bool:
+    return "timestamp_type" in document or any(_is_typed(document.get(name)) for name in ("key", "value"))
 
 
 def _is_typed(content: Any) -> bool:

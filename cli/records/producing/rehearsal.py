@@ -1,24 +1,23 @@
-"""Goes through the input of `kraft produce --input ndjson` without writing, so that a refusal leaves no partial copy.
+"""Goes through the file of `kraft produce --input ndjson` without writing, so that a refusal leaves no partial copy.
 
-Invariant (C5, X2): an export of the console, of a stream or of kcat is checked whole, as far as it can be read ahead.
-Another file is parsed twice only if a search has found something that may be refused.
+Invariant (C5, X2): a file with an export of the console, of a stream or of kcat is checked whole. Another file is
+parsed twice only if a search has found something that may be refused. A pipe is not checked beforehand.
 """
 
+import os
+import stat
 from bisect import bisect_left
+from codecs import BOM_UTF8
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack
 from dataclasses import dataclass
-from functools import partial
 
 from cli.records.inputs.document_checks import DocumentChecks
-from cli.records.inputs.line_runs import InputRun, RunScale
-from cli.records.inputs.line_source import runs
-from cli.records.inputs.read_ahead import ReadAhead
-from cli.records.inputs.record_documents import DocumentFormat
+from cli.records.inputs.line_runs import InputRun
+from cli.records.inputs.line_source import READ_BYTES, Input, runs
+from cli.records.inputs.record_documents import DocumentFormat, begins_other_export
 from cli.records.producing.producer import Producer
 from cli.terminal.failure import ExitCode, Failure
-from cli.terminal.invocation import current
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,25 +28,24 @@ class Rehearsal:
     producer: Producer
 
     def checked_runs(
-        self, descriptor: int, delimiter: bytes, encoding: str | None, scale: RunScale
+        self, input_runs: Iterator[InputRun], descriptor: int, delimiter: bytes, encoding: str | None
     ) -> Iterator[InputRun]:
-        """Yield the runs of the input. Raise Failure before the first one if what can be read ahead is refused."""
-        read = partial(runs, delimiter=delimiter, encoding=encoding)
-        notice = current().notice
-        with ExitStack() as cleanup:
-            ahead = ReadAhead(descriptor, cleanup)
-            parsed = read(None, DocumentFormat(checks=self.checks), ahead=ahead.pieces())
+        """Yield the runs of the descriptor's input. Raise Failure before the first one if its file is refused."""
+        if stat.S_ISREG(os.fstat(descriptor).st_mode):
+            self._check_file(descriptor, delimiter, encoding)
+        yield from input_runs
+
+    def _check_file(self, descriptor: int, delimiter: bytes, encoding: str | None) -> None:
+        parser = DocumentFormat(checks=self.checks)
+        parsed = runs(None, parser, ahead=_pieces(descriptor), delimiter=delimiter, encoding=encoding)
+        if begins_other_export(_first_line(descriptor, delimiter, encoding)):
+            self._check_records(parsed)
+        elif self.checks.may_refuse(_pieces(descriptor)):
             try:
-                if ahead.is_foreign:
-                    self._check_records(parsed)
-                elif ahead.is_file and self.checks.may_refuse(ahead.pieces()):
-                    deque(parsed, maxlen=0)
+                deque(parsed, maxlen=0)
             except Failure as failure:
-                # Other inputs are written up to an invalid line. The last line of an open pipe may be incomplete.
-                if failure.exit_code is not ExitCode.FAILURE or (ahead.is_foreign and ahead.is_complete):
+                if failure.exit_code is not ExitCode.FAILURE:  # such a file is written up to an invalid line
                     raise
-            taken = () if ahead.is_file else ahead.pieces()
-            yield from read(descriptor, DocumentFormat(notice, self.checks), ahead=taken, notice=notice, scale=scale)
 
     def _check_records(self, parsed: Iterator[InputRun]) -> None:
         first = self.producer.resume_point().first
@@ -56,3 +54,21 @@ class Rehearsal:
             unwritten = stage(unwritten)
         for run in unwritten:
             self.producer.check_partitions(run)
+
+
+def _pieces(descriptor: int) -> Iterator[bytes]:
+    """Yield the rest of a file. The position of its descriptor stays as it is."""
+    position = os.lseek(descriptor, 0, os.SEEK_CUR)
+    while piece := os.pread(descriptor, READ_BYTES, position):
+        yield piece
+        position += len(piece)
+
+
+def _first_line(descriptor: int, delimiter: bytes, encoding: str | None) -> bytes:
+    """Return the file's first line that is not blank, in UTF-8. It is empty if there is none."""
+    source = Input(None, _pieces(descriptor), delimiter, encoding, is_text=True)
+    while not source.is_over and source.fault is None:
+        for text in source.read():
+            if text.removeprefix(BOM_UTF8).strip():
+                return text
+    return b""

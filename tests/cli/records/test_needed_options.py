@@ -1,8 +1,9 @@
-"""An export of the console, a stream or kcat is refused before its first write, and printed commands resume a load."""
+"""A file of the console, a stream or kcat is refused before its first write, and printed commands resume a load."""
 
 import base64
 import json
 import os
+import re
 import shlex
 import sys
 import threading
@@ -12,7 +13,6 @@ from pathlib import Path
 import pytest
 
 from cli.main import run
-from cli.records.inputs import read_ahead
 from tests.schemas.examples import record, text_of
 from tests.waiting import wait_until
 
@@ -63,15 +63,19 @@ def site(away, kraft_cluster, kraft_client, capfd, monkeypatch):
     return Site(kraft_cluster, kraft_client, capfd, monkeypatch)
 
 
-def export(last, separators=(",", ":")):
-    """Return lines as the console saves them, of which the last has these fields."""
+def own_export(last, separators=None, **fields):
+    """Return lines as `kraft consume` prints them, of which the last has the fields `last`."""
     usual = [{"topic_name": "t", "partition_id": 0, "offset": n, "value": str(n)} for n in range(GOOD_COUNT + 1)]
     usual[-1] |= last
-    return "".join(json.dumps(line, separators=separators) + "\n" for line in usual).encode()
+    return "".join(json.dumps(line | fields, separators=separators) + "\n" for line in usual).encode()
 
 
-@pytest.mark.parametrize("is_pipe", [False, True])
-def test_c5_an_export_of_the_console_with_a_late_refusal_writes_nothing(site, is_pipe):
+def export(last, separators=(",", ":")):
+    """Return lines as the console saves them, of which the last has these fields."""
+    return own_export(last, separators, key_schema_id=None)
+
+
+def test_c5_a_file_of_the_console_with_a_late_refusal_writes_nothing(site):
     topic = site.topic(retention_ms="86400000")
     refused = {
         "--schema-ids keep": export({"key": LIKE_AN_ID}),
@@ -81,35 +85,91 @@ def test_c5_an_export_of_the_console_with_a_late_refusal_writes_nothing(site, is
         "line 26: the key seems": export({"key": LIKE_AN_ID}).decode().encode("utf-16"),
     }
     for advice, content in refused.items():
-        code, said = site.produce(topic, NDJSON, content, is_pipe=is_pipe)
+        code, said = site.produce(topic, NDJSON, content)
         assert code != 0
         assert advice in said
         assert site.values(topic) == []
 
 
+TYPED = {"type": "STRING", "data": "v"}
+OTHER_EXPORTS = {
+    "console": [{"topic_name": "t", "partition_id": 0, "offset": 0, "value": "v", "key_schema_id": None}],
+    "kcat": [{"topic": "t", "partition": 0, "offset": 0, "key": None, "payload": "v"}],
+    "stream": [{"event": "start", "id": "0"}, {"partition_id": 0, "offset": 0, "value": TYPED}],
+    "records of a stream": [{"partition_id": 0, "offset": 0, "timestamp_type": "CreateTime", "value": TYPED}],
+}
+SPELLINGS = {
+    "compact": lambda line: json.dumps(line, separators=(",", ":")),
+    "blanks": json.dumps,
+    "sorted, with tabs": lambda line: " " + json.dumps(line, separators=(" ,\t", " :\t"), sort_keys=True) + "\r",
+}
+
+
+@pytest.mark.parametrize("spelling", SPELLINGS)
+def test_another_programs_export_is_checked_whole_in_any_spelling_but_not_in_a_pipe(site, spelling):
+    for name, lines in OTHER_EXPORTS.items():
+        topic = site.topic()
+        text = "\n".join(["", *map(SPELLINGS[spelling], lines), '{"value":"cut'])
+        for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+            code, said = site.produce(topic, NDJSON, text.encode(encoding))
+            assert code == 1, name
+            assert "is not JSON: Unterminated string starting at character 10" in said, name
+            assert site.values(topic) == [], name
+        code, said = site.produce(topic, NDJSON, text.encode(), is_pipe=True)
+        assert code == 1, name
+        assert "--resume" in said, name
+        assert site.values(topic) == [b"v"], name
+
+
+FORMATS = {
+    "lines with keys": (("-K", ":"), b"", b"k:%d", b"no separator"),
+    "ndjson": (NDJSON, b"", b'{"value":"%d"}', b'{"value":"cut'),
+    "kraft consume": (NDJSON, b"", b'{"topic_name":"t","partition_id":0,"offset":0,"value":"%d"}', b"{"),
+    "json": (("--input", "json"), b"", b'{"n":%d}', b'{"n":]'),
+    "csv": (CSV, b"a,b\n", b"1,%d", b"1,2,3"),
+}
+
+
+@pytest.mark.parametrize("name", FORMATS)
+@pytest.mark.parametrize("is_pipe", [False, True])
+def test_p7_each_format_writes_the_lines_before_an_invalid_one_and_resumes_there(site, name, is_pipe):
+    options, header, form, invalid = FORMATS[name]
+    for count in (2, 10, 513):
+        topic = site.topic()
+        lines = [form % number for number in range(count + 3)]
+        broken = header + b"\n".join([*lines[:count], invalid, *lines[count + 1 :], b""])
+        code, said = site.produce(topic, options, broken, is_pipe=is_pipe)
+        assert code == 1
+        assert len(site.values(topic)) == count
+        resumed = (*options, "--resume", said.split("--resume ")[1].split()[0])
+        code, said = site.produce(topic, resumed, header + b"\n".join(lines), is_pipe=is_pipe)
+        assert code == 0, said
+        assert [int(re.findall(rb"\d+", value)[-1]) for value in site.values(topic)] == list(range(count + 3))
+
+
 @pytest.mark.parametrize("key", [LIKE_AN_ID, "\0\0\0\0\1abc"])
 def test_c5_a_rewritten_file_with_an_unlabelled_id_writes_nothing(site, key):
     topic = site.topic()
-    assert site.produce(topic, NDJSON, export({"key": key}, separators=None))[0] == 4
+    for separators in (None, (",", ":"), (" , ", " : ")):
+        for encoding in ("utf-8", "utf-16"):
+            assert site.produce(topic, NDJSON, own_export({"key": key}, separators).decode().encode(encoding))[0] == 4
     assert site.values(topic) == []
 
 
 @pytest.mark.parametrize("accept", ["application/x-ndjson", "text/event-stream"])
-@pytest.mark.parametrize("is_pipe", [False, True])
-def test_c5_a_stream_with_numbers_as_keys_is_imported_whole_or_not_at_all(site, accept, is_pipe):
+def test_c5_a_streams_file_with_numbers_as_keys_is_imported_whole_or_not_at_all(site, accept):
     source, copy = site.topic(), site.topic()
     assert site.produce(source, (*NDJSON, "--schema-ids", "keep"), export({"key": LIKE_AN_ID}))[0] == 0
     url = f"http://{site.cluster.http_servers}/v3/clusters/-/topics/{source}/records:stream?offset=earliest&timeout=0"
     with urllib.request.urlopen(urllib.request.Request(url, headers={"Accept": accept})) as response:
         lines = response.read()
-    assert site.produce(copy, NDJSON, lines, is_pipe=is_pipe)[0] == 4
+    assert site.produce(copy, NDJSON, lines)[0] == 4
     assert site.values(copy) == []
-    assert site.produce(copy, (*NDJSON, "--schema-ids", "keep"), lines, is_pipe=is_pipe)[0] == 0
+    assert site.produce(copy, (*NDJSON, "--schema-ids", "keep"), lines)[0] == 0
     assert site.values(copy) == [b"%d" % number for number in range(GOOD_COUNT + 1)]
 
 
-def test_a_pipe_that_stays_open_in_the_middle_of_a_line_is_written_as_it_comes(site, monkeypatch):
-    monkeypatch.setattr(read_ahead, "PAUSE_S", 0)
+def test_a_pipe_that_stays_open_in_the_middle_of_a_line_is_written_as_it_comes(site):
     topic, content = site.topic(), export({})
     reading, writing = os.pipe()
     os.write(writing, content[:-5])
@@ -125,11 +185,6 @@ def test_a_pipe_that_stays_open_in_the_middle_of_a_line_is_written_as_it_comes(s
     writer.join()
     assert code == 0, said
     assert site.values(topic) == [b"%d" % number for number in range(GOOD_COUNT + 1)]
-
-
-def own_export(last):
-    """Return lines as `kraft consume` prints them, which are written as they come out of a pipe."""
-    return export(last, separators=None)
 
 
 def table(last, separator=b","):

@@ -13,6 +13,8 @@ import { findPartitions, formatOf, readStored } from "./record_reader.js";
 import { addressOf } from "./request.js";
 
 const END_OF_TIME_MS = Date.UTC(9999, 0);
+const IMPORT = "kraft produce --input ndjson";
+const KEEP_IDS = "--schema-ids keep";
 
 const asWritten = (one, other) => one.partition_id - other.partition_id || one.offset - other.offset;
 const placeOf = (record) => `${record.partition_id}:${record.offset}`;
@@ -34,6 +36,7 @@ export async function openExport(view, partitions, records, signal) {
     const lines = stored.map((record) => ({
       ...lineOf(topic, record),
       ...(withNumbers.has(placeOf(record)) && { key_schema: null }),
+      key_schema_id: null, // no key is decoded; by this field an import knows the console's file, and checks it whole
       partitions_count: latestPartitions.length,
     }));
     download(
@@ -50,22 +53,52 @@ export async function openExport(view, partitions, records, signal) {
         ? "The list has no records to save."
         : `Save the list's ${counted(records.length, "record")} as lines of JSON, with keys and values as they are stored.`,
     ),
-    records.some(({ key, value }) => key?.isDecoded || value?.isDecoded) &&
-      element(
-        "p",
-        {},
-        "The file names no schemas, so an import needs --schema-ids keep. " +
-          "For another cluster, use kraft consume --format ndjson.",
-      ),
+    records.length > 0 &&
+      element("p", {}, importAdvice(records.filter((record) => !hasNumberAsKey(topic, record)))),
     element("p", {}, `To export all ${isSearch ? "matches" : "records"} of this view, use the command line:`),
     command,
     authorityField(closing.signal),
     element("div", {}, copyButton("Copy command", "Command", commandText)),
+    element("p", {}, isSearch ? searchImportAdvice(records) : `Import that file with ${IMPORT}.`),
+    element(
+      "p",
+      {},
+      "An import into a topic with another number of partitions may also need --by-key or --keep-partitions. " +
+        "Records that are older than that topic's own retention.ms need --allow-expiry.",
+    ),
   ];
   const unsubscribe = authorityFile.subscribe(() => show(command, commandText()));
   await openForm({ title: "Export", fields, action: records.length > 0 && "Save", submit, isWide: true });
   unsubscribe();
   closing.abort();
+}
+
+/** Says how to import a file that names no schemas. An import checks these records of it for schema ids (C5). */
+function importAdvice(records) {
+  const parts = records.flatMap(({ key, value }) => [key, value]).filter(Boolean);
+  if (parts.some((part) => part.schema_id !== undefined))
+    return (
+      `Import that file with ${IMPORT} ${KEEP_IDS}, because it names no schemas. ` +
+      "For another cluster, export with kraft consume --format ndjson."
+    );
+  if (parts.some(beginsLikeId))
+    return `Import that file with ${IMPORT} ${KEEP_IDS}, because some keys or values begin like a schema id.`;
+  return `Import that file with ${IMPORT}.`;
+}
+
+/** A search may have more matches than the list. */
+function searchImportAdvice(records) {
+  const advice = importAdvice(records);
+  if (advice.includes(KEEP_IDS)) return advice;
+  return `${advice} Add ${KEEP_IDS} if further matches have a schema, or numbers in binary as keys or values.`;
+}
+
+const octetsOf = (part) => (part.type === "BINARY" ? fromBase64(part.data) : new TextEncoder().encode(part.data));
+
+/** Whether the bytes begin with a zero and an id that a registry is likely to give out, which is below 2 ** 24. */
+function beginsLikeId(part) {
+  const octets = octetsOf(part);
+  return octets.length >= 5 && octets[0] === 0 && octets[1] === 0 && octets.slice(2, 5).some(Boolean);
 }
 
 /**
@@ -75,7 +108,7 @@ export async function openExport(view, partitions, records, signal) {
 function hasNumberAsKey(topic, { key, value }) {
   if (formatOf(topic) !== "schema" || !key || key.schema_id !== undefined || value?.schema_id !== undefined)
     return false;
-  const octets = key.type === "BINARY" ? fromBase64(key.data) : new TextEncoder().encode(key.data);
+  const octets = octetsOf(key);
   return octets.length === 8 && octets[0] === 0;
 }
 
