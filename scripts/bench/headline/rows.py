@@ -107,7 +107,8 @@ def http_writes(plan: Plan) -> list[Figure]:
         singly = _single_rate(checkout, "write", plan)
         case = _case(http.produce_cases("batches"), "v3 records:batch STRING acks=all")
         in_batches = _batch_rate(checkout.one[0], case, plan)
-    return [Figure(measure="writes over HTTP", kraft=f"{singly} /s singly, {in_batches} /s in batches of 1,000")]
+    rates = f"{singly} /s singly, {in_batches} /s in batches of 1,000"
+    return [Figure(table="details", measure="writes over HTTP", kraft=rates)]
 
 
 def http_reads(plan: Plan) -> list[Figure]:
@@ -118,7 +119,8 @@ def http_reads(plan: Plan) -> list[Figure]:
             http.fill(connection, "batches", READ_BATCHES)
         case = _case(http.fetch_cases("batches", READ_BATCHES), "v3 fetch JSON auto")
         in_batches = _batch_rate(checkout.one[0], case, plan)
-    return [Figure(measure="reads over HTTP", kraft=f"{singly} /s singly, {in_batches} /s in batches of 1,000")]
+    rates = f"{singly} /s singly, {in_batches} /s in batches of 1,000"
+    return [Figure(table="details", measure="reads over HTTP", kraft=rates)]
 
 
 def log_lines(plan: Plan) -> list[Figure]:
@@ -136,9 +138,16 @@ def _rounds(row: Row, plan: Plan) -> list[tuple[Taken, Taken]]:
     return [(ours, theirs) for ours, theirs in taken]
 
 
+def _table(*, kraft_loses: bool) -> TableName:
+    """Besides the writes, the README has only the rows that Kraft loses."""
+    return "readme" if kraft_loses else "details"
+
+
 def _figure(row: Row, pairs: Sequence[tuple[Taken, Taken]], measure: str) -> Figure:
     line = line_of(row, row.sides[1], pairs)
+    ratio = float(line["ratio"].split()[0].strip("*").replace(",", ""))
     return Figure(
+        table=_table(kraft_loses=ratio < 1),
         measure=measure,
         kraft=line["Kraft"],
         kafka=line["the other"],
@@ -149,12 +158,10 @@ def _figure(row: Row, pairs: Sequence[tuple[Taken, Taken]], measure: str) -> Fig
     )
 
 
-def beside_kafka(
-    make_row: Callable[[Servers], Row], measure: str, plan: Plan, *, table: TableName = "readme"
-) -> list[Figure]:
+def beside_kafka(make_row: Callable[[Servers], Row], measure: str, plan: Plan) -> list[Figure]:
     with temporary_servers(plan.directory) as servers, servers.of_row:
         row = make_row(servers)
-        return [structs.replace(_figure(row, _rounds(row, plan), measure), table=table)]
+        return [_figure(row, _rounds(row, plan), measure)]
 
 
 def writes(nodes: int, plan: Plan) -> list[Figure]:
@@ -215,6 +222,7 @@ def memory(plan: Plan) -> list[Figure]:
         return f"{idle_bytes[side] / MIB:,.0f} and {peak_bytes[side] / MIB:,.0f} MiB"
 
     figure = Figure(
+        table=_table(kraft_loses=idle_bytes[0] > idle_bytes[1] or peak_bytes[0] > peak_bytes[1]),
         measure="memory of a node, when it is new and at its peak under one librdkafka producer",
         kraft=text(0),
         kafka=text(1),
@@ -238,14 +246,19 @@ def latency(plan: Plan) -> list[Figure]:
     def text(run: Run, *shares: float) -> str:
         return " and ".join(f"{ms:,.1f}" for ms in percentiles_ms(run.latencies_us, *shares)) + " ms"
 
+    def is_slower(*shares: float) -> bool:
+        pairs = zip(*(percentiles_ms(run.latencies_us, *shares) for run in runs), strict=True)
+        return any(ours > theirs for ours, theirs in pairs)
+
     usual = Figure(
+        table=_table(kraft_loses=is_slower(0.5, 0.99)),
         measure="median and p99 from Java's producer to its consumer, at 10 MB/s",
         kraft=text(kraft, 0.5, 0.99),
         kafka=text(kafka, 0.5, 0.99),
         jit_share=share,
     )
     worst = Figure(
-        table="details",
+        table=_table(kraft_loses=is_slower(0.999, 1)),
         measure="p99.9 and the highest latency of that load",
         kraft=text(kraft, 0.999, 1),
         kafka=text(kafka, 0.999, 1),
@@ -266,7 +279,10 @@ def failover(plan: Plan) -> list[Figure]:
     def with_worst(pauses_s: Sequence[float]) -> str:
         return f"{median(pauses_s)}, at worst {max(pauses_s):.2f} s"
 
+    kraft_s = statistics.median(kraft[clients.IDEMPOTENT])
+    kafka_s = statistics.median(kafka[clients.IDEMPOTENT])
     headline = Figure(
+        table=_table(kraft_loses=kraft_s > kafka_s),
         measure=(
             "pause of an idempotent librdkafka producer after `kill -9` of one node of three; "
             "a dead machine adds Kraft's session timeout of 3 s, while Kafka waits for its 9 s in both cases"
@@ -300,7 +316,6 @@ ROWS: Final[Mapping[str, Callable[[Plan], list[Figure]]]] = {
         beside_kafka,
         peers.keyed_groups,
         "CPU time of a record on three secure nodes, with four keyed producers, transactions and two groups",
-        table="details",
     ),
     "compacted": compacted,
     "latency": latency,
