@@ -60,7 +60,7 @@ if TYPE_CHECKING:
     from kraft_log.core.queues.worker import Stop
     from kraft_log.failed_work import FailureFilters, FailureSummary
 
-__all__ = ["Inbox", "InboxStatus", "ParkedRecord", "add_tables", "tables_sql"]
+__all__ = ["Inbox", "InboxStatus", "ParkedRecord", "add_tables", "tables_sql", "tables_statements"]
 
 T = TypeVar("T")
 F = TypeVar("F", bound="Callable[..., object]")
@@ -159,7 +159,10 @@ class Inbox:
         return register
 
     def create_tables(self) -> None:
-        """Create the tables of all inboxes, or upgrade those of an earlier release. A migration uses `tables_sql`."""
+        """Create the tables of all inboxes, or upgrade those of an earlier release.
+
+        A migration runs `tables_statements`.
+        """
         tables.create_missing(TABLES, self._database, self._place.prefix(self._database.read))
 
     async def acreate_tables(self) -> None:
@@ -498,9 +501,17 @@ class ParkedRecord(Struct, frozen=True):
     """When the record was parked."""
 
 
+def tables_statements(dialect: Literal["postgresql", "sqlite"]) -> list[str]:
+    """Return the statements that create the inbox's tables or upgrade those of an earlier release, for a migration.
+
+    They can be repeated.
+    """
+    return tables.create_statements(TABLES, check_dialect(dialect))
+
+
 def tables_sql(dialect: Literal["postgresql", "sqlite"]) -> str:
-    """Return the SQL that creates the inbox's tables or upgrades those of an earlier release. It can be repeated."""
-    return "".join(f"{statement};\n" for statement in tables.create_statements(TABLES, check_dialect(dialect)))
+    """Return `tables_statements` as one script. Each statement ends with a semicolon, and contains no other."""
+    return "".join(f"{statement};\n" for statement in tables_statements(dialect))
 
 
 def add_tables(metadata: sqlalchemy.MetaData) -> None:

@@ -58,7 +58,7 @@ if TYPE_CHECKING:
     from kraft_log.core.queues.worker import Stop
     from kraft_log.failed_work import FailureFilters, FailureSummary
 
-__all__ = ["FailedRow", "Outbox", "OutboxStatus", "WaitingRow", "add_tables", "tables_sql"]
+__all__ = ["FailedRow", "Outbox", "OutboxStatus", "WaitingRow", "add_tables", "tables_sql", "tables_statements"]
 
 T = TypeVar("T")
 
@@ -110,7 +110,7 @@ class Outbox:
         self._given_client = client
 
     def create_tables(self) -> None:
-        """Create the outbox's tables, or upgrade those of an earlier release. A migration uses `tables_sql`.
+        """Create the outbox's tables, or upgrade those of an earlier release. A migration runs `tables_statements`.
 
         If nothing is missing, this takes no lock and needs no ownership. An upgrade waits for up to a minute for the
         open transactions that have sent a row.
@@ -498,18 +498,23 @@ class FailedRow(Struct, frozen=True):
     """When the row was inserted, or the end of its delay."""
 
 
-def tables_sql(dialect: Literal["postgresql", "sqlite"]) -> str:
-    """Return the SQL that creates the outbox's tables or upgrades those of an earlier release, for a migration.
+def tables_statements(dialect: Literal["postgresql", "sqlite"]) -> list[str]:
+    """Return the statements that create the outbox's tables or upgrade those of an earlier release, for a migration.
 
-    It can be repeated. Each statement ends with a semicolon, and contains no other.
+    They can be repeated.
     """
-    return "".join(f"{statement};\n" for statement in tables.create_statements(TABLES, check_dialect(dialect)))
+    return tables.create_statements(TABLES, check_dialect(dialect))
+
+
+def tables_sql(dialect: Literal["postgresql", "sqlite"]) -> str:
+    """Return `tables_statements` as one script. Each statement ends with a semicolon, and contains no other."""
+    return "".join(f"{statement};\n" for statement in tables_statements(dialect))
 
 
 def add_tables(metadata: sqlalchemy.MetaData) -> None:
     """Define the outbox's tables in SQLAlchemy's metadata, so that `create_all` creates them with their trigger.
 
-    Alembic's autogenerate misses the trigger, so end its migration with the statements of `tables_sql`.
+    Alembic's autogenerate misses the trigger, so end its migration with `tables_statements`.
     """
     tables.add_to_metadata(TABLES, metadata)
 

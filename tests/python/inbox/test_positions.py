@@ -10,7 +10,7 @@ import sqlalchemy as sa
 
 from kraft_log import Refused, testing
 from kraft_log.core.inbox import membership
-from kraft_log.inbox import Inbox, add_tables, tables_sql
+from kraft_log.inbox import Inbox, add_tables, tables_statements
 from kraft_log.outbox import Outbox
 from tests.python.inbox.shops import Shop, note, parked, running
 from tests.waiting import wait_until
@@ -62,7 +62,8 @@ def test_a_recreated_topic_stops_the_inbox_until_it_is_resumed(shop):
     assert inbox.resume("oldest") == 1
     inbox.drain()
     assert (shop.notes(), parked(inbox)) == ("b1 b2 b3", {"a1": "failed", "a2": "blocked"})
-    assert (inbox.resume("oldest"), inbox.status().stopped_partitions) == (0, {})
+    assert inbox.resume("oldest") == 0
+    assert inbox.status().stopped_partitions == {}
 
 
 @pytest.mark.regression
@@ -299,7 +300,7 @@ def test_the_tables_of_a_migration_can_also_park(shop, way):
         add_tables(metadata := sa.MetaData())
         metadata.create_all(shop.engine)
     else:
-        for statement in tables_sql(shop.engine.name).split(";")[:-1]:
+        for statement in tables_statements(shop.engine.name):
             shop.query(statement)
     inbox = Inbox(shop.engine, shop.topic, client=shop.client, retry_delays_s=())
     inbox.on(shop.topic, str)(shop.handle)

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from kraft_log.inbox import Inbox, tables_sql
+from kraft_log.inbox import Inbox, tables_statements
 from tests.faults.harness.upgrades import unpack
 from tests.python.inbox.shops import parked, running
 from tests.waiting import wait_until
@@ -105,7 +105,7 @@ def test_an_instance_waits_for_the_upgrade_of_the_tables_and_then_runs_beside_a_
     with running(inbox):
         wait_until(lambda: "lacks the inbox's kraft_inbox_facts. Call Inbox.create_tables" in caplog.text)
         assert len(shop.client.api.list_consumers(shop.topic)["data"]) == 1
-        for statement in 2 * tables_sql(shop.engine.name).split(";")[:-1]:
+        for statement in 2 * tables_statements(shop.engine.name):
             shop.query(statement)
         wait_until(
             lambda: (

@@ -9,7 +9,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scop
 
 from kraft_log import Unavailable
 from kraft_log.core.databases import tables
-from kraft_log.outbox import Outbox, add_tables, tables_sql
+from kraft_log.outbox import Outbox, add_tables, tables_statements
 from kraft_log.tasks import Queue
 from tests.python.harness.both_clients import values
 from tests.python.outbox.relays import AFTER_SEND, crash, relaying, send
@@ -148,7 +148,7 @@ def test_the_migration_does_not_wait_for_the_row_of_a_relay(postgres_engine):
     with postgres_engine.connect() as relay, postgres_engine.begin() as migration:
         relay.exec_driver_sql("UPDATE kraft_outbox_relay SET claim = NULL")
         migration.exec_driver_sql("SET LOCAL lock_timeout = '1s'")
-        for statement in tables_sql("postgresql").split(";")[:-1]:
+        for statement in tables_statements("postgresql"):
             migration.execute(sa.text(statement))
     assert not Outbox(postgres_engine).status().needs_upgrade
 

@@ -8,7 +8,7 @@ import threading
 import pytest
 import sqlalchemy as sa
 
-from kraft_log.outbox import Outbox, add_tables, tables_sql
+from kraft_log.outbox import Outbox, add_tables, tables_statements
 from kraft_log.tasks import Queue
 from tests.faults.harness.upgrades import RELEASE_OF_VERSION_16, unpack
 from tests.python.harness.both_clients import values
@@ -119,7 +119,7 @@ def test_rows_and_references_outlast_the_upgrade(engine, kraft_client, topic, fo
         outbox.create_tables()
     elif way == "sql":
         with engine.begin() as tx:
-            for statement in tables_sql(engine.name).split(";")[:-1]:
+            for statement in tables_statements(engine.name):
                 tx.execute(sa.text(statement))
     else:
         program = [part.replace("assert not hasattr", "assert hasattr") for part in command]
