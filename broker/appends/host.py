@@ -36,5 +36,5 @@ class HeldBytes(Protocol):
     def release(self, count: int) -> None:
         """Stop counting bytes that `reserve` has counted."""
 
-    def change(self, count: int) -> None:
+    def add_unchecked(self, count: int) -> None:
         """Add `count` bytes without checking the limit. A negative count releases bytes."""

@@ -76,7 +76,7 @@ async def append_in_transaction(
 ) -> list[Placement | AppendFailure]:
     batches = {host.replica(partition.topic_id, partition.partition): data for partition, data in asked.batches}
     deadline_s = asyncio.get_running_loop().time() + REPLICAS_WAIT_MS / 1000
-    held.change(size_bytes := sum(map(len, batches.values())))
+    held.add_unchecked(size_bytes := sum(map(len, batches.values())))
     try:
         verified = await host.participant.verify(asked.transactional_id, asked.producer, batches, adds=asked.adds)
         return await gather(
@@ -84,7 +84,7 @@ async def append_in_transaction(
             for replica, data in batches.items()
         )
     finally:
-        held.change(-size_bytes)
+        held.add_unchecked(-size_bytes)
 
 
 async def _append(

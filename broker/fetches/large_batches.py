@@ -7,7 +7,8 @@ turn are counted here and not with the other responses, so that small reads neve
 Building a response takes several times its size, but only for a moment. A finished response is smaller, and may wait
 minutes for a slow client. So it moves to a budget of its own, `SlowDownloads`, and the next reader gets its turn.
 
-Each protocol ends its turns in one place: `OutgoingAnswers._pass_turn` for Kafka, `RequestBytes.set_answer` for HTTP.
+Each protocol ends its turns in one place: `OutgoingAnswers._pass_turn` for Kafka, and
+`RequestBytes.set_answer_unchecked` for HTTP.
 
 Invariants:
 - Turns are granted in the order in which they were asked for.

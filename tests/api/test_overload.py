@@ -228,11 +228,11 @@ async def test_waiting_bodies_leave_memory_for_urgent_requests(api):
     in_flight = api.cluster.members[1].http._app[CONTEXT].in_flight
     client = await Client(api, nodes=(1,)).make(["t"])
     await until(lambda: instance_of(api, client).assignment)
-    in_flight.change(held_bytes := 3 * in_flight.bytes_max // 4)
+    in_flight.add_unchecked(held_bytes := 3 * in_flight.bytes_max // 4)
     with held(node_of(api).work_queue):
         assert (await api("POST", RECORDS, json=RECORD)).status == 429
     assert (await late(api, "POST", f"{client.path}/offsets", json={"offsets": []})).status == 204
-    in_flight.change(-held_bytes)
+    in_flight.add_unchecked(-held_bytes)
 
 
 @pytest.mark.ci

@@ -16,6 +16,9 @@ from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import build_batch, stamp
 
 AGE_METRIC = "\nkraft_log_directory_forgotten_producer_age_seconds{"
+PRODUCER_BYTES = 200 + 15 + 32
+"""The memory of a producer with one batch: the overhead of its entry, the entry's head, and the batch."""
+TEN_PRODUCERS_BYTES = 10 * PRODUCER_BYTES
 
 
 def batch(producer_id, sequence=0):
@@ -48,10 +51,9 @@ async def test_a_full_node_refuses_new_producers_in_order_and_reports_those_that
         assert [await write(replica, producer_id) for producer_id in range(10)] == list(range(10))
         assert await write(replica, 10) == ErrorCode.NOT_ENOUGH_REPLICAS
         assert await write(replica, 0) == 0
-        await until(lambda: all(node.directory_states()[0].producer_bytes == 2470 for node in cluster.running_nodes))
-        assert [
-            node.replica(topic.topic_id, 0).log.known_producers().entries.young_bytes for node in cluster.running_nodes
-        ] == [2470] * 3
+        for node in cluster.running_nodes:
+            await until(lambda node=node: node.directory_states()[0].producer_bytes == TEN_PRODUCERS_BYTES)
+            assert node.replica(topic.topic_id, 0).log.known_producers().entries.young_bytes == TEN_PRODUCERS_BYTES
         assert notices(leader) == []
         assert AGE_METRIC not in await scrape()
 

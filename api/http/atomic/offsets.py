@@ -196,7 +196,7 @@ async def _find_skipped(context: Context, instance: ConsumerInstance, consumed: 
             runs = []
             following = error.details.get("earliest_offset", at)
         finally:
-            held.set_answer(0)
+            held.set_answer_unchecked(0)
         if runs:
             offset = runs[0][1][0].offset
             return offset if offset < consumed.start else None

@@ -89,7 +89,7 @@ async def make_plan(context: Context, entries: Sequence[AtomicEntry], *, body_by
                 # The error counts within one partition's records, but the client needs the entry's index.
                 invalid["index"] = indexes[invalid["index"]]
             raise
-        request_bytes().change_body(2 * len(batches))  # with the copy that goes to the leader
+        request_bytes().add_body_unchecked(2 * len(batches))  # with the copy that goes to the leader
         plan.batches[TransactionPartition(name, partition, topic.topic_id)] = batches
     return plan
 

@@ -74,7 +74,7 @@ async def _compress(blocks: list[bytes], pace: Pace) -> list[bytes]:
 
 async def _send(request: web.Request, answer: web.StreamResponse, blocks: list[bytes], pace: Pace) -> None:
     answer.content_length = size_bytes = sum(map(len, blocks))
-    request_bytes().set_answer(size_bytes)
+    request_bytes().set_answer_unchecked(size_bytes)
     await answer.prepare(request)
     if request.method != "HEAD":
         for block in filter(None, blocks):

@@ -5,6 +5,9 @@ fetched records before they are encoded. Answers may use at most half of the lim
 less one fetch returns. So clients that do not read their answers can block neither writes nor other readers.
 A batch that is larger than one fetch may be is read in its turn (`LargeBatches`).
 
+`reserve` adds to a count and `set` replaces it, and both raise at the limit. `try_set` returns False instead. A method
+whose name ends with `unchecked` ignores the limit, because its bytes are in memory already.
+
 Invariant: a request releases its bytes when it ends, in every case. The bytes that its client has not read by then are
 counted for the connection instead (`listener.py`).
 """
@@ -23,6 +26,8 @@ FETCH_BYTES_MIN: Final = 64 * 1024
 """How many bytes one fetch may always return, however many bytes the node holds."""
 FETCH_PARTS: Final = 8
 """One fetch may return at most 1 / FETCH_PARTS of the space that is still free for answers."""
+SMALL_PARTS: Final = 8
+"""Bytes count as few if they are at most 1 / SMALL_PARTS of the limit."""
 
 
 class HttpBytesInFlight:
@@ -68,12 +73,17 @@ class HttpBytesInFlight:
 
     def check(self, count: int, own_bytes: int) -> None:
         """Raise ApiError (429) if `count` more bytes of a request that holds `own_bytes` would exceed the limit."""
-        if self.held_bytes + count > self.bytes_max and not self._passes_alone(count, own_bytes):
+        if self.held_bytes + count > self.bytes_max and not self._may_exceed_limit(count, own_bytes):
             raise ApiError(429, THROTTLED, _above_limit(self.held_bytes, self.bytes_max))
 
-    def _passes_alone(self, count: int, own_bytes: int) -> bool:
-        """Whether a request may exceed a shrunk limit. Others may hold an eighth of it, as a node is seldom idle."""
-        return 8 * (self.held_bytes - own_bytes) <= self.bytes_max and self.held_bytes + count <= self._alone_bytes_max
+    def _may_exceed_limit(self, count: int, own_bytes: int) -> bool:
+        """Whether a request may exceed the limit, because the other requests hold only few bytes.
+
+        A node with little memory has a lower limit, which the largest allowed body would never fit. Such a request is
+        bounded by `alone_bytes_max` instead.
+        """
+        is_nearly_alone = SMALL_PARTS * (self.held_bytes - own_bytes) <= self.bytes_max
+        return is_nearly_alone and self.held_bytes + count <= self._alone_bytes_max
 
     def reserve(self, count: int) -> None:
         """Count the bytes of records that another broker has sent. Raises RefusedError if they exceed the limit.
@@ -81,8 +91,9 @@ class HttpBytesInFlight:
         Such records may always take an eighth of the limit. Otherwise two nodes whose memory is full of requests for
         each other would both wait.
         """
-        has_room = self.held_bytes + count <= self.bytes_max or 8 * (self._reserved_bytes + count) <= self.bytes_max
-        if not has_room and not self._passes_alone(count, 0):
+        are_few = SMALL_PARTS * (self._reserved_bytes + count) <= self.bytes_max
+        has_room = are_few or self.held_bytes + count <= self.bytes_max
+        if not has_room and not self._may_exceed_limit(count, 0):
             raise RefusedError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, _above_limit(self.held_bytes, self.bytes_max))
         self.held_bytes += count
         self._reserved_bytes += count
@@ -92,11 +103,11 @@ class HttpBytesInFlight:
         self.held_bytes -= count
         self._reserved_bytes -= count
 
-    def change(self, count: int) -> None:
+    def add_unchecked(self, count: int) -> None:
         """Add `count` bytes without checking the limit. A negative `count` releases bytes."""
         self.held_bytes += count
 
-    def change_answers(self, count: int) -> None:
+    def add_answers_unchecked(self, count: int) -> None:
         """Add `count` bytes of answers, or release bytes if it is negative.
 
         The limit is not checked, because these bytes are in memory already.
@@ -149,7 +160,7 @@ class RequestBytes:
             self._account.held_bytes -= self.body_bytes - total
             self.body_bytes = total
 
-    def try_body(self, total: int) -> bool:
+    def try_set_body(self, total: int) -> bool:
         """Set the counted size of the body to `total`, or return False if a growth exceeds the node's limit."""
         try:
             self.set_body(total)
@@ -157,7 +168,7 @@ class RequestBytes:
             return False
         return True
 
-    def change_body(self, count: int) -> None:
+    def add_body_unchecked(self, count: int) -> None:
         """Count bytes of the body that are in memory already, without a check. A negative `count` releases bytes."""
         self._account.held_bytes += count
         self.body_bytes += count
@@ -176,7 +187,7 @@ class RequestBytes:
         """The size of the large batches that the request holds in its turn."""
         return 0 if self._turn is None else self._turn.used_bytes
 
-    def try_answer(self, total: int) -> bool:
+    def try_set_answer(self, total: int) -> bool:
         """Set the counted size of the answer to `total`, or return False if the node has no memory for that now.
 
         An answer that would take most of the free memory needs a turn, so that it leaves that memory to small reads.
@@ -186,10 +197,11 @@ class RequestBytes:
         free_bytes = min(account.answer_bytes_max - account.answer_bytes, account.bytes_max - account.held_bytes)
         if self._turn is not None:
             count -= self._turn.used_bytes
-        fits = 2 * count <= free_bytes or count <= min(free_bytes, PARTITION_BYTES_MAX)
+        leaves_half_free = 2 * count <= free_bytes
+        fits = leaves_half_free or count <= min(free_bytes, PARTITION_BYTES_MAX)
         if not (fits or (total > FETCH_BYTES_MIN and self.turn.take(total))):
             return False
-        self.set_answer(total)
+        self.set_answer_unchecked(total)
         return True
 
     def reserve_answer(self, count: int) -> None:
@@ -199,10 +211,10 @@ class RequestBytes:
             account.held_bytes += count
             account.answer_bytes += count
             self.answer_bytes = self._counted_bytes = self.answer_bytes + count
-        elif not self.try_answer(self.answer_bytes + count):
+        elif not self.try_set_answer(self.answer_bytes + count):
             raise no_memory_error(self.answer_bytes + count)
 
-    def set_answer(self, total: int) -> None:
+    def set_answer_unchecked(self, total: int) -> None:
         """Set the counted size of the answer to `total`, without checking a limit.
 
         0 says that the request holds no records any more, and ends its turn.
@@ -211,7 +223,7 @@ class RequestBytes:
         turn = self._turn
         if turn is not None and turn.used_bytes:
             counted_bytes = 0 if turn.take(total) else total - turn.used_bytes
-        self._account.change_answers(counted_bytes - self._counted_bytes)
+        self._account.add_answers_unchecked(counted_bytes - self._counted_bytes)
         self.answer_bytes = total
         self._counted_bytes = counted_bytes
         if turn is not None and not total:
@@ -222,7 +234,7 @@ class RequestBytes:
         self.body_bytes = 0
         self._is_released = True
         if self.answer_bytes:
-            self.set_answer(0)
+            self.set_answer_unchecked(0)
         if self._turn is not None:
             self._turn.close()
 
@@ -237,7 +249,7 @@ def no_memory_error(size_bytes: int) -> ApiError:
 
 def reserve_expanded(body: bytes) -> bytes:
     """Return the body of a read. Raises ApiError (429) if decompression or encoding has made it too large to keep."""
-    if len(body) > PARTITION_BYTES_MAX and not request_bytes().try_answer(len(body)):
+    if len(body) > PARTITION_BYTES_MAX and not request_bytes().try_set_answer(len(body)):
         raise no_memory_error(len(body))
     return body
 

@@ -100,5 +100,5 @@ class UnsentAnswers:
 
     def _hold(self, unsent: int) -> None:
         if unsent != self._unsent_bytes:
-            self._account.change_answers(unsent - self._unsent_bytes)
+            self._account.add_answers_unchecked(unsent - self._unsent_bytes)
             self._unsent_bytes = unsent

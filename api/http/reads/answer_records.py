@@ -144,8 +144,8 @@ class AnswerRecords:
         held_bytes += self.size_bytes + weight * OBJECT_BYTES if self._is_for_columns else weight * VALUE_BYTES_A_WEIGHT
         # Pauses may fill only half of the space for answers, so that no other read is refused because of them.
         if 2 * (in_flight.answer_bytes + held_bytes) <= in_flight.answer_bytes_max:
-            in_flight.change_answers(held_bytes)
+            in_flight.add_answers_unchecked(held_bytes)
             try:
                 await pause(holds_much_memory=in_flight.answer_bytes > QUEUED_FROM_BYTES)
             finally:
-                in_flight.change_answers(-held_bytes)
+                in_flight.add_answers_unchecked(-held_bytes)

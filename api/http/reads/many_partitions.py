@@ -75,7 +75,7 @@ async def read_available(
     results: dict[Key, Batches | ApiError] = {}
     left_bytes = limits.max_bytes
     held = RequestBytes(context.in_flight)
-    request_bytes().set_answer(0)
+    request_bytes().set_answer_unchecked(0)
 
     async def fetch(key: Key, share_bytes: int, index: int) -> Batches | ApiError | None:
         nonlocal left_bytes
@@ -95,7 +95,7 @@ async def read_available(
             if len(positions) > 1:
                 left.subtract(result)
             # A larger batch is counted by the request's turn.
-            held.set_answer(held.answer_bytes + min(len(result.data), PARTITION_BYTES_MAX))
+            held.set_answer_unchecked(held.answer_bytes + min(len(result.data), PARTITION_BYTES_MAX))
         return result
 
     order = list(positions)
@@ -129,7 +129,7 @@ async def wait_for_any(
     Each fetch counts the timeout from its own start, so that thousands of them do not end in the same loop iteration.
     Beyond `OWN_WAITS_MAX`, the read shares its waits with others, and does not wait for `min_bytes`.
     """
-    request_bytes().set_answer(0)
+    request_bytes().set_answer_unchecked(0)
     wanted = max(1, limits.max_bytes // len(positions)), min_bytes, timeout_ms, limits.isolation, limits.max_records
     interruptions: list[Coroutine[Any, Any, Any]] = [] if until is None else [_wait_until_set(until)]
     if context.own_waits_count and context.own_waits_count + len(positions) > shrunk(

@@ -102,7 +102,7 @@ class RecordDecoder:
                 done = await self.decode_first(topic, columns)
                 start += done
                 yield [(timestamp_type, records_of(columns.part(0, done).marked()))]
-                request_bytes().set_answer(held_bytes)
+                request_bytes().set_answer_unchecked(held_bytes)
 
     async def _decode(self, topic: str, columns: RecordColumns) -> tuple[list[_Results], int]:
         """Decode until the byte limit is used up. Return the results, and how many records are done: at least one."""

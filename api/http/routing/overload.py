@@ -79,7 +79,7 @@ async def wait_for_admission(request: web.Request, *, is_forwarded: bool) -> Non
         if in_flight.held_bytes and in_flight.held_bytes + size_bytes > WAITING_MEMORY_SHARE * in_flight.bytes_max:
             queue.count_refusal(flow)
             raise overloaded()
-        held.change_body(size_bytes)
+        held.add_body_unchecked(size_bytes)
     may_refuse = may_refuse and flow.kind != WEBHOOK_ROUTE
     admission = await queue.wait(flow, is_gone=lambda: request.transport is None, may_refuse=may_refuse)
     held.set_body(0)

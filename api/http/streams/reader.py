@@ -155,7 +155,7 @@ class StreamReader:
 
     def _drop_batches(self) -> None:
         """Stop counting what was read before. The stream keeps its claim only for a partition that is postponed."""
-        self._held.set_answer(0)
+        self._held.set_answer_unchecked(0)
         if not self._postponed:
             self._held.turn.withdraw(self)
 

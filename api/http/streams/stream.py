@@ -333,15 +333,15 @@ class RecordStream:
             except _NoMemoryError as lack:
                 self._searched_records = searched_records
                 self._reader.postpone(found.partition, lack.size_bytes)
-        self._held.set_answer(0)
+        self._held.set_answer_unchecked(0)
 
     def _hold(self, size_bytes: int) -> None:
         """Count at least so many bytes until the piece is sent. Raises `_NoMemoryError` if they are not free."""
         if size_bytes <= self._held.answer_bytes:
             return
         if size_bytes <= sending.LARGE_BYTES:
-            self._held.set_answer(size_bytes)
-        elif not self._held.try_answer(size_bytes):
+            self._held.set_answer_unchecked(size_bytes)
+        elif not self._held.try_set_answer(size_bytes):
             raise _NoMemoryError(size_bytes)
 
     # -- records ----------------------------------------------------------------------------------------------------

@@ -133,7 +133,7 @@ async def append_batches(
 
     held = request_bytes()
     # The batches count in addition to the request's body, which is still in memory.
-    held.change_body(len(batches))
+    held.add_body_unchecked(len(batches))
     try:
         return await at_leader(
             target,
@@ -143,7 +143,7 @@ async def append_batches(
             write=WriteKind.IDEMPOTENT if is_idempotent else WriteKind.PLAIN,
         )
     finally:
-        held.change_body(-len(batches))
+        held.add_body_unchecked(-len(batches))
 
 
 async def _append_remotely(

@@ -78,26 +78,33 @@ def denied_names(store: Store) -> list[str]:
 def unread_tables(store: Store) -> list[UnreadTable]:
     """Look into the other schemas of the outbox's database, and into the application's other databases."""
     database = store.place.database
-    found = list(_unread(database.dialect, store.access.read, "", own_prefix=store.prefix))
+    found = list(_unread_tables_of_schemas(database.dialect, store.access.read, "", own_prefix=store.prefix))
     if others := database.others():
         seen = {identity_of(database.dialect, store.access.read)}
         for alias, other in others.items():
+            inspect = functools.partial(_unread_tables_of_other_database, alias, other.dialect, seen)
             try:
-                found += call_apart(other, functools.partial(_of_other, alias, other.dialect, seen), _OTHER_DATABASE_S)
+                found += call_apart(other, inspect, _OTHER_DATABASE_S)
             except Exception as error:  # noqa: BLE001 - this outbox works without that database
                 log.info("the outbox can't look into the database %s: %s", alias, type(error).__name__)
     return found
 
 
-def _of_other(alias: str, dialect: Dialect, seen: set[Hashable], access: Access) -> list[UnreadTable]:
+def _unread_tables_of_other_database(
+    alias: str, dialect: Dialect, seen: set[Hashable], access: Access
+) -> list[UnreadTable]:
+    """Look into the database of another alias, unless an earlier alias has led to the same database."""
     with unsampled():  # the context is a new one
         if (identity := identity_of(dialect, access.read)) in seen:
             return []
         seen.add(identity)
-        return list(_unread(dialect, access.read, f"{alias}:", own_prefix=None))
+        return list(_unread_tables_of_schemas(dialect, access.read, f"{alias}:", own_prefix=None))
 
 
-def _unread(dialect: Dialect, read: Execute, label: str, own_prefix: str | None) -> Iterator[UnreadTable]:
+def _unread_tables_of_schemas(
+    dialect: Dialect, read: Execute, label: str, own_prefix: str | None
+) -> Iterator[UnreadTable]:
+    """Look into each readable schema except the outbox's own. `label` goes before the name of each table."""
     schemas = [schema for (schema,) in read(_READABLE_SCHEMAS[dialect]) if prefix_of(schema) != own_prefix]
     for first in range(0, len(schemas), _TABLES_IN_QUERY_MAX):
         some = schemas[first : first + _TABLES_IN_QUERY_MAX]

@@ -96,7 +96,7 @@ class TestSlowBodies:
     ):
         await api.topic()
         in_flight, length = cluster.context(1).in_flight, f"Content-Length: {30 * piece_bytes}"
-        in_flight.change(held_bytes := int(held_share * in_flight.bytes_max))
+        in_flight.add_unchecked(held_bytes := int(held_share * in_flight.bytes_max))
         async with RawConnection(cluster.listeners[0].port) as connection:
             await connection.send_head("POST", RECORDS, length, "Content-Type: application/octet-stream")
             response = asyncio.create_task(connection.ask(b""))
@@ -104,7 +104,7 @@ class TestSlowBodies:
                 if not (await asyncio.wait([response], timeout=0.05))[0]:
                     connection.writer.write(bytes(piece_bytes))
             found_status, body = await response
-        in_flight.change(-held_bytes)
+        in_flight.add_unchecked(-held_bytes)
         assert found_status == status
         assert text in body
 

@@ -51,7 +51,11 @@ async def test_q2_a_reference_shows_each_state_and_cancels_each_unfinished_job_w
     assert (renewal.body["cancelled"], renewal.body["failures"]) == ([running["receipt"]], [])
     await queue.acknowledge("reject", [running])
     assert values(await queue.acquire(**WAIT)) == ["kept"]
-    assert [(await found(queue, ref))["is_cancelled"] for ref in (refs[0], *refs[2:], kept)] == [0, 1, 1, 1, 1, 1, 0]
+    done_ref, _, *cancelled_refs = refs
+    for ref in cancelled_refs:
+        assert (await found(queue, ref))["is_cancelled"]
+    for ref in done_ref, kept:
+        assert not (await found(queue, ref))["is_cancelled"]
     await queue.described(lag=1, cancelled_count=5, dead_count=1, dying_count=0)
     await retry(queue)
     assert await states(queue, refs[1:2]) == ["waiting"]

@@ -65,9 +65,9 @@ async def begun_upload(cluster, rest_bytes, first=FIRST):
 def memory_taken(cluster, share=1.0):
     in_flight = cluster.context(1).in_flight
     taken_bytes = int(share * in_flight.bytes_max)
-    in_flight.change(taken_bytes)
+    in_flight.add_unchecked(taken_bytes)
     yield in_flight
-    in_flight.change(-taken_bytes)
+    in_flight.add_unchecked(-taken_bytes)
 
 
 async def response_of(connection):
@@ -142,7 +142,7 @@ async def test_an_upload_waits_for_the_memory_of_another_node_that_leads(two_nod
 
 def test_a_leader_with_full_memory_takes_forwarded_records_up_to_an_eighth_of_its_limit():
     leader = HttpBytesInFlight(8_000)
-    leader.change(20_000)
+    leader.add_unchecked(20_000)
     leader.reserve(600)
     with pytest.raises(RefusedError):
         leader.reserve(401)

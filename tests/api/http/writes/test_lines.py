@@ -326,10 +326,10 @@ async def test_a_bug_gets_503_so_that_the_shipper_keeps_its_lines(api, cluster, 
 async def test_a_node_without_memory_for_requests_gives_503(api, cluster):
     await api.topic()
     in_flight = cluster.context(1).in_flight
-    in_flight.change(in_flight.bytes_max)
+    in_flight.add_unchecked(in_flight.bytes_max)
     for headers in ({}, AS_JSON):
         assert is_retry(await api("POST", LINES, data=TEXT, headers=headers))
-    in_flight.change(-in_flight.bytes_max)
+    in_flight.add_unchecked(-in_flight.bytes_max)
     assert stored(cluster) == []
 
 
@@ -341,9 +341,9 @@ async def test_a_whole_body_needs_memory_for_its_copy_too(api, cluster, encoding
     headers = AS_JSON | {"Content-Encoding": encoding}
     in_flight = cluster.context(1).in_flight
     taken_bytes = in_flight.bytes_max - 1_900_000
-    in_flight.change(taken_bytes)
+    in_flight.add_unchecked(taken_bytes)
     assert is_retry(await api("POST", LINES, data=body, headers=headers))
-    in_flight.change(-taken_bytes)
+    in_flight.add_unchecked(-taken_bytes)
     assert (await api("POST", LINES, data=body, headers=headers)).body["stored"] == 1
 
 
