@@ -16,7 +16,11 @@ CONTENTS = [b"text", b"a%sb", b'"\\\n\t\x1b', b"\x7f", "é\x85\u2028😀".encode
 def runs_line_by_line(texts, parser, records_max, bytes_max):
     run = []
     for number, text in enumerate(texts, 1):
-        run += filter(None, [parser.parse(number, text)])
+        try:
+            run += filter(None, [parser.parse(number, text)])
+        except Failure:
+            yield from filter(None, [run])
+            raise
         if len(run) == records_max or sum(len(line.key or b"") + len(line.value or b"") for line in run) >= bytes_max:
             yield run
             run = []
