@@ -128,6 +128,18 @@ def _runner(holder: Holder | None) -> object:
     return get_ident() if holder is None else holder.running_task()
 
 
+class _Runners:
+    """Where a member's calls have run, as `_runner` returns that."""
+
+    def __init__(self) -> None:
+        self.owner: object = None
+        """The thread or task that has entered the block."""
+        self.taking_task: object = None
+        """The task of the last request that has returned records."""
+        self.asking_task: object = None
+        """The task of the last request."""
+
+
 class ClientMember:
     """One member of a consumer group, behind a `Consumer`, an `AsyncConsumer` or `kraft consume -g`.
 
@@ -148,6 +160,7 @@ class ClientMember:
     ) -> None:
         """Prepare the member. Only a member with `writers` can commit in atomic batches."""
         reading.check()
+        # With 30 attributes or more, CPython stores them in a slower way, which each record would pay for.
         self.runtime = cluster.runtime
         self.poll_records: int | None = POLL_RECORDS
         """How many records the next poll asks for at most. With None, only their size is limited."""
@@ -164,12 +177,7 @@ class ClientMember:
         self._instance = Instance(cluster, reading, self._held.positions)
         self._holder: Holder | None = None
         self._holder_of_deferred: Holder | None = None
-        self._owner: object = None
-        """The `_runner` that has entered the block."""
-        self._taking_task: object = None
-        """The task in which the last request ran that has returned records."""
-        self._asking_task: object = None
-        """The task in which the last request ran."""
+        self._runners = _Runners()
         self._loop: object = None
         """The iterator of the loop that has taken the records in hand, or None if no loop has taken them."""
         self._lent: Iterator[Record] = iter(())
@@ -214,7 +222,7 @@ class ClientMember:
         for topic in self._reading.topics:
             await self._cluster.size(topic)  # a member of a misspelt topic would wait for ever
         self._has_entered = True
-        self._owner = _runner(owner)
+        self._runners.owner = _runner(owner)
         try:
             await Background(self.runtime, self._join_alone()).result()
             self.runtime.spawn(self._keep_alive())
@@ -373,19 +381,19 @@ class ClientMember:
     def _begin_request(self, holder: Holder | None) -> bool:
         """Finish the records in hand, or defer them and return True if the calling request may be a read-ahead."""
         runner = _runner(holder)
-        may_read_ahead = runner not in (self._owner, self._taking_task)
+        may_read_ahead = runner not in (self._runners.owner, self._runners.taking_task)
         if not may_read_ahead:
             self._held.finish()
-        elif runner is not self._asking_task:  # a task that asks again after a timeout is still the same read-ahead
+        elif runner is not self._runners.asking_task:  # a task that asks again after a timeout is the same read-ahead
             self._holder_of_deferred = self._holder
             self._held.defer()
-        self._asking_task = None if holder is None else runner
+        self._runners.asking_task = None if holder is None else runner
         return may_read_ahead
 
     def _hand_over(self, records: Sequence[Run], holder: Holder | None) -> Sequence[Run]:
         if holder is not None:
             self._holder = holder
-            self._taking_task = holder.running_task()
+            self._runners.taking_task = holder.running_task()
         return records
 
     def _holders(self) -> list[Holder]:
