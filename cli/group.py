@@ -355,9 +355,9 @@ def _name_inboxes(invocation: Invocation, rows: Sequence[ConsumerLagData]) -> No
     for name in parked + stopped:
         figures = (parked[name], "parked record"), (stopped[name], "stopped partition")
         troubles = " and ".join(count(number, noun) for number, noun in figures if number)
+        step = "status MODULE:INBOX" if stopped[name] else "retry MODULE:INBOX --summary"
         invocation.notice(
-            f"Inbox '{printable(name)}' has {troubles}. "
-            "In its application's folder, `kraft inbox status MODULE:INBOX` says what to do."
+            f"Inbox '{printable(name)}' has {troubles}. In its application's folder, `kraft inbox {step}` shows why."
         )
 
 

@@ -79,11 +79,11 @@ def inbox_text(group_id: str, partitions: InboxPartitions, overdue: InboxPartiti
     if total.stopped_count:
         troubles.append(counted(total.stopped_count, "stopped partition"))
     topic, index = longest = max(overdue, key=lambda partition: overdue[partition].lasted_ms(now_ms))
+    command = "status MODULE:INBOX" if total.stopped_count else "retry MODULE:INBOX --summary"
     return (
-        f"inbox {group_id[:GROUP_ID_SHOWN_MAX]!r} has {' and '.join(troubles)}, in {topic}-{index} for "
-        f"{_duration(overdue[longest].lasted_ms(now_ms))}: in its application's folder, `kraft inbox status "
-        f"MODULE:INBOX` says what to do; if the inbox is retired, `kraft group delete {_as_argument(group_id)}` ends "
-        "this notice"
+        f"inbox {group_id[:GROUP_ID_SHOWN_MAX]!r} has {' and '.join(troubles)}, and {topic}-{index} has waited for "
+        f"{_duration(overdue[longest].lasted_ms(now_ms))}: in its application's folder, `kraft inbox {command}` "
+        f"shows why; if the inbox is retired, `kraft group delete {_as_argument(group_id)}` ends this notice"
     )
 
 

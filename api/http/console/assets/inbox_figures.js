@@ -67,10 +67,11 @@ export function inboxNotice(inbox) {
     inbox?.stopped_count > 0 && counted(inbox.stopped_count, "stopped partition"),
   ].filter(Boolean);
   if (troubles.length === 0) return false;
+  const command = inbox.stopped_count > 0 ? "status MODULE:INBOX" : "retry MODULE:INBOX --summary";
   const text = [
     `The inbox has ${troubles.join(" and ")}. In its application's folder, `,
-    element("code", {}, "kraft inbox status MODULE:INBOX"),
-    " says what to do. If the inbox is retired, delete the group.",
+    element("code", {}, `kraft inbox ${command}`),
+    " shows why. If the inbox is retired, delete the group.",
   ];
   return notice(inbox.is_overdue || inbox.stopped_count > 0 ? "warning" : "", element("span", {}, text));
 }

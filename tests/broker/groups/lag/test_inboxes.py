@@ -68,11 +68,14 @@ async def test_the_notice_stays_when_only_the_oldest_records_are_retried(world):
     await world.run(31 * MINUTE_S)
     (notice,) = world.notices()
     assert "inbox 'g' has 5,000 parked records (4,000 failed) and 1 stopped partition" in notice
+    assert "`kraft inbox status MODULE:INBOX`" in notice
     assert "if the inbox is retired, `kraft group delete g` ends this notice" in notice
     world.report("u")
     world.report(parked_count=1, failed_count=1, parked_since_ms=parked_ms + 2 * MINUTE_S * 1000)
     await world.run(MINUTE_S)
-    assert "has 1 parked record (1 failed), in t-0 for 29 min" in world.notices()[0]
+    (notice,) = world.notices()
+    assert "has 1 parked record (1 failed), and t-0 has waited for 29 min" in notice
+    assert "`kraft inbox retry MODULE:INBOX --summary`" in notice
 
 
 @pytest.mark.parametrize("change", [World.move_coordinator, World.restart_all_nodes])
