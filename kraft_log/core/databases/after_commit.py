@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from kraft_log.core.databases.access import blocking_transaction, is_of_django, is_session
+from kraft_log.core.databases.private_parts import wrap_commit
 from kraft_log.core.databases.with_django import DjangoLink
 from kraft_log.core.databases.with_sqlalchemy import SqlalchemyLink, link_of_session
 
@@ -97,12 +98,10 @@ class _ConnectionCalls(_Calls):
         event.listen(connection, "release_savepoint", self.release_savepoint)
         event.listen(connection, "rollback_savepoint", self.roll_back_savepoint)
         event.listen(connection, "rollback", self.roll_back)
-        commit = connection._commit_impl  # noqa: SLF001 - the event "commit" comes before the commit, which may fail
+        wrap_commit(connection, self._commit_and_call)
 
-        def commit_and_call() -> None:
-            calls = self.take()
-            commit()
-            for call in calls:
-                call()
-
-        connection._commit_impl = commit_and_call  # noqa: SLF001 - as above
+    def _commit_and_call(self, commit: Callable[[], None]) -> None:
+        calls = self.take()
+        commit()
+        for call in calls:
+            call()

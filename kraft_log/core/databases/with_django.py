@@ -6,13 +6,13 @@ from __future__ import annotations
 
 import functools
 import re
-import threading
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from kraft_log.core.databases.database import Database, Link
 from kraft_log.core.databases.dialects import NOW_MS, Dialect, check_dialect
 from kraft_log.core.databases.errors import without_rows
 from kraft_log.core.databases.own_connection import call_apart
+from kraft_log.core.databases.private_parts import is_django_connection_of_this_thread, is_in_django_test
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Mapping, Sequence
@@ -27,17 +27,12 @@ def _text(statement: str, dialect: Dialect) -> str:
     return re.sub(r":(\w+)", r"%(\1)s", statement).replace("{now}", NOW_MS[dialect])
 
 
-def _is_in_test(connection: Any) -> bool:
-    return any(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
-
-
 class DjangoLink(Link):
     def __init__(self, given: Any) -> None:
         """`given` is `django.db.connection` or an item of `connections`. Another thread's only names its alias."""
         from django.db import connections
 
-        is_of_this_thread = vars(given).get("_thread_ident") == threading.get_ident()
-        self.connection = given if is_of_this_thread else connections[given.alias]
+        self.connection = given if is_django_connection_of_this_thread(given) else connections[given.alias]
         self.dialect = check_dialect(self.connection.vendor)
 
     @property
@@ -70,7 +65,7 @@ class DjangoLink(Link):
     def in_transaction(self, work: Callable[[], T], *, only_reads: bool = False) -> T:
         from django.db import transaction
 
-        is_in_test = _is_in_test(self.connection)
+        is_in_test = is_in_django_test(self.connection)
         with transaction.atomic(using=self.connection.alias, durable=not is_in_test):
             if self.dialect == "postgresql" and not is_in_test and not only_reads:
                 self.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
@@ -107,7 +102,7 @@ class DjangoDatabase(Database):
 
     @property
     def is_in_test(self) -> bool:
-        return _is_in_test(self._link.connection)
+        return is_in_django_test(self._link.connection)
 
     def read(self, statement: str, parameters: Parameters | None = None, /) -> Sequence[Any]:
         try:

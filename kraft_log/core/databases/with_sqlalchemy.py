@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from kraft_log.core.databases.database import BlockingUseError, Database, Link, callers_loop
 from kraft_log.core.databases.dialects import NOW_MS, Dialect, check_dialect
 from kraft_log.core.databases.errors import without_rows
+from kraft_log.core.databases.private_parts import session_binds
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Sequence
@@ -140,8 +141,8 @@ def link_of_session(session: Any, wanted_source: Hashable | None) -> SqlalchemyL
 
     Unlike `session.execute`, this flushes nothing.
     """
-    binds = getattr(session, "binds", None) or getattr(session, "_Session__binds", {})  # public since version 2.1
-    for bind in (session.bind, *binds.values()) if binds else ():
+    binds = session_binds(session)
+    for bind in (session.bind, *binds) if binds else ():
         if bind is not None and bind.dialect is wanted_source:
             return SqlalchemyLink(session.connection(bind_arguments={"bind": bind}))
     return SqlalchemyLink(session.connection())

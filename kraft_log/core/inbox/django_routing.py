@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from django.db import router
 
+from kraft_log.core.databases.private_parts import DJANGO_ASKS_WITHOUT_WRITE
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-ASKING_WITHOUT_WRITE: Final = frozenset({"__set__", "validate_constraints"})
-"""Django's methods that ask for a write's database and write nothing. The first one assigns a relation."""
 _CACHE_LABEL: Final = "django_cache"
 
 
@@ -37,7 +37,7 @@ class _Router(threading.local):
         if self.alias is None or model._meta.app_label == _CACHE_LABEL:  # noqa: SLF001 - as above
             return None
         chosen = _ask_applications_routers(model, hints)
-        if chosen == self.alias or sys._getframe(2).f_code.co_name in ASKING_WITHOUT_WRITE:  # noqa: SLF001 - it is documented
+        if chosen == self.alias or sys._getframe(2).f_code.co_name in DJANGO_ASKS_WITHOUT_WRITE:  # noqa: SLF001 - it is documented
             return chosen
         raise RuntimeError(
             f"the handler would write {model.__name__} to the database {chosen!r}, outside the inbox's transaction in "

@@ -11,6 +11,8 @@ from typing import Any
 import sqlalchemy
 from sqlalchemy.sql import visitors
 
+from kraft_log.core.databases.private_parts import as_if_flushing
+
 
 class SessionRouting:
     """Replaces the methods with which one session chooses a connection."""
@@ -64,14 +66,11 @@ class SessionRouting:
             if (table := next(tables, None)) is None:
                 return None
             keywords["clause"] = table.update()
-        was_flushing = self._session._flushing  # noqa: SLF001 - SQLAlchemy's manual routes by it
-        self._session._flushing = True  # noqa: SLF001 - as above
-        try:
-            return self._applications_bind(mapper, **keywords)
-        except Exception:  # noqa: BLE001 - the application may refuse each write of a model
-            return None
-        finally:
-            self._session._flushing = was_flushing  # noqa: SLF001 - as above
+        with as_if_flushing(self._session):
+            try:
+                return self._applications_bind(mapper, **keywords)
+            except Exception:  # noqa: BLE001 - the application may refuse each write of a model
+                return None
 
     def _is_own(self, bind: Any) -> bool:
         """An engine shares its dialect only with its copies for other options."""

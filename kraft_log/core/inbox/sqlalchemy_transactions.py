@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import copy
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from sqlalchemy.orm import Session
 
+from kraft_log.core.databases.private_parts import unused_copy
 from kraft_log.core.databases.with_sqlalchemy import SqlalchemyLink
 from kraft_log.core.inbox.sqlalchemy_routing import SessionRouting
 from kraft_log.core.inbox.transactions import Transactions
@@ -31,7 +31,7 @@ class SqlalchemyTransactions(Transactions):
             _restore_isolation_level(link.connection)
 
     def _transact(self, steps: Steps) -> None:
-        connection = _unused_copy(self.link.connection)
+        connection = unused_copy(self.link.connection)  # so that no later call gets this one's options and listeners
         link = SqlalchemyLink(connection)
         tx = self._sessionmaker(join_transaction_mode="control_fully")
         session = tx.sync_session if self._database.is_async else tx
@@ -90,17 +90,6 @@ def _restore_isolation_level(connection: Any) -> None:
     level = str(chosen).replace("_", " ").upper()
     if level in ("REPEATABLE READ", "SERIALIZABLE"):
         connection.dialect.set_isolation_level(connection.connection.dbapi_connection, level)
-
-
-def _unused_copy(connection: Any) -> Any:
-    """Return a `Connection` on the same connection of the driver, whose options and listeners no later call gets.
-
-    A new one would have its engine set the isolation level, which fails once the guard has begun the transaction.
-    """
-    unused = copy.copy(connection)
-    del unused.dispatch
-    unused.dispatch = unused.dispatch._join(connection.engine.dispatch)  # noqa: SLF001 - as its constructor does
-    return unused
 
 
 def _refuse_to_end(*_: object, **__: object) -> NoReturn:
