@@ -60,20 +60,37 @@ class Postgres:
         server = psutil.Process(self._process.pid)
         server.suspend()  # so that it starts no further child
         children = server.children()
-        for process in (*children, server):
-            with contextlib.suppress(psutil.NoSuchProcess):
-                process.kill()
+        _signal_all([*children, server], signal.SIGKILL)
         self._process.wait()
         for child in children:  # a new server does not start while one of them has the shared memory
             with contextlib.suppress(psutil.NoSuchProcess):
                 while child.status() != psutil.STATUS_ZOMBIE:
                     time.sleep(0.005)
 
+    @contextlib.contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Suspend all of the server's processes during the block, so that each connection stays open and silent."""
+        assert self._process is not None
+        server = psutil.Process(self._process.pid)
+        server.suspend()
+        children = server.children()
+        try:
+            _signal_all(children, signal.SIGSTOP)
+            yield
+        finally:
+            _signal_all([*children, server], signal.SIGCONT)
+
     def stop(self) -> None:
         """Stop the server without a checkpoint. Unlike `kill`, this frees its shared memory."""
         if self._process is not None:
             self._process.send_signal(signal.SIGQUIT)
             self._process.wait()
+
+
+def _signal_all(processes: Sequence[psutil.Process], number: int) -> None:
+    for process in processes:
+        with contextlib.suppress(psutil.NoSuchProcess):
+            process.send_signal(number)
 
 
 @contextlib.contextmanager

@@ -161,11 +161,7 @@ class Runner:
             except Exception as error:  # the drivers' errors have no common base
                 if ends is not None or isinstance(error, BlockingUseError):
                     raise
-                # The first failure may only be that of a connection which has ended while it was idle.
-                text = "it can't use its database, and retries"
-                lacks_tables = isinstance(error, MissingTablesError)
-                is_usual = "database" not in self._problems
-                self._problems.note("database", text, error, is_usual=is_usual, bars_readiness=lacks_tables)
+                self._note_database_error(error)
                 self._look_due_s = -math.inf
                 self._sleep(self._problems.pause("database", FIRST_PAUSE_S, PAUSE_S_MAX))
                 continue
@@ -176,6 +172,13 @@ class Runner:
                 vitals.note_milestone("worked")  # other instances have all partitions
             if not is_busy:
                 self._news.wait(self._idle_s())
+
+    def _note_database_error(self, error: Exception) -> None:
+        if isinstance(error, MissingTablesError):
+            self._problems.note("database", f"it waits, because {error}", bars_readiness=True)
+        else:  # the first failure may only be that of a connection which has ended while it was idle
+            is_usual = "database" not in self._problems
+            self._problems.note("database", "it can't use its database, and retries", error, is_usual=is_usual)
 
     def _idle_s(self) -> float:
         idle_s = FIRST_PAUSE_S if self._problems.has_pauses else STOP_POLL_S

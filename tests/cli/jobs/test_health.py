@@ -1,25 +1,20 @@
 """`kraft work --http` tells whether its worker and its relay reach the cluster and the database."""
 
-import re
 import socket
 import subprocess
-import urllib.error
-import urllib.request
-from contextlib import contextmanager
 from types import SimpleNamespace
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 
 from cli.jobs import health
 from cli.jobs.health import Health, Part
 from kraft_log.core.vitals import Problem, Report
 from tests.api.http.harness.rule_tests import run_promtool
+from tests.cli.jobs.watched import values_in, watched
 from tests.cli.jobs.workers import KRAFT
 from tests.waiting import wait_until
 
 RELAY = Part("relay", "app:outbox")
-PORT = re.compile(r"/metrics at port (\d+)\n")
 APPLICATION = """
 import sqlalchemy
 from kraft_log.outbox import Outbox
@@ -32,11 +27,6 @@ with engine.begin() as tx:
 """
 
 
-def values_in(text):
-    families = text_string_to_metric_families(text)
-    return {(sample.name, sample.labels.get("part")): sample.value for one in families for sample in one.samples}
-
-
 @pytest.fixture
 def now(monkeypatch):
     now = SimpleNamespace(s=1000.0)
@@ -45,26 +35,26 @@ def now(monkeypatch):
 
 
 @pytest.fixture
-def watched(now):
-    watched = Health()
-    watched.add(RELAY, has_database=True)
-    return watched
+def relay(now):
+    relay = Health()
+    relay.add(RELAY, has_database=True)
+    return relay
 
 
 def report(now, *, reached=("cluster", "database"), problems=(), figures=(), milestones=("started", "worked")):
     return Report(dict.fromkeys(reached, now.s), dict(enumerate(problems)), dict(figures), frozenset(milestones))
 
 
-def test_a_part_is_unhealthy_after_a_minute_of_silence_and_shows_no_stale_figure(now, watched):
-    watched.note(RELAY, report(now))
+def test_a_part_is_unhealthy_after_a_minute_of_silence_and_shows_no_stale_figure(now, relay):
+    relay.note(RELAY, report(now))
     now.s += 50
-    watched.note(RELAY, report(now, reached=["cluster"], figures={"outbox_oldest_age_seconds": 7}))
-    assert watched.problems() == []
+    relay.note(RELAY, report(now, reached=["cluster"], figures={"outbox_oldest_age_seconds": 7}))
+    assert relay.problems() == []
 
     now.s += 11
-    assert watched.problems() == ["relay app:outbox: it has not reached the database for 61 s"]
-    assert watched.unready_reasons() == []
-    assert values_in(watched.metrics()) == {
+    assert relay.problems() == ["relay app:outbox: it has not reached the database for 61 s"]
+    assert relay.unready_reasons() == []
+    assert values_in(relay.metrics()) == {
         ("kraft_work_healthy", None): 0,
         ("kraft_work_cluster_silence_seconds", "relay"): 11,
         ("kraft_work_database_silence_seconds", "relay"): 61,
@@ -72,53 +62,29 @@ def test_a_part_is_unhealthy_after_a_minute_of_silence_and_shows_no_stale_figure
     }
 
     now.s += 60
-    assert ("kraft_work_outbox_oldest_age_seconds", "relay") not in values_in(watched.metrics())
+    assert ("kraft_work_outbox_oldest_age_seconds", "relay") not in values_in(relay.metrics())
 
 
-def test_a_problem_counts_after_a_minute_and_leaves_the_part_ready(now, watched):
+def test_a_problem_counts_after_a_minute_and_leaves_the_part_ready(now, relay):
     stopped = Problem("orders-0 has stopped", since_s=now.s, bars_readiness=False)
     now.s += 59
-    watched.note(RELAY, report(now, problems=[stopped]))
-    assert watched.problems() == []
+    relay.note(RELAY, report(now, problems=[stopped]))
+    assert relay.problems() == []
     now.s += 2
-    assert (watched.problems(), watched.unready_reasons()) == (["relay app:outbox: orders-0 has stopped"], [])
-    watched.note(RELAY, report(now))
-    assert watched.problems() == []
+    assert (relay.problems(), relay.unready_reasons()) == (["relay app:outbox: orders-0 has stopped"], [])
+    relay.note(RELAY, report(now))
+    assert relay.problems() == []
 
 
-def test_a_part_is_neither_healthy_nor_ready_at_its_start(now, watched):
-    assert watched.problems()
-    assert watched.unready_reasons()
-    watched.note(RELAY, report(now, reached=["cluster"], milestones=["started"]))
-    assert watched.unready_reasons() == ["relay app:outbox: it has not reached the database yet"]
-    watched.note(RELAY, report(now, milestones=["started"]))
-    assert (watched.problems(), watched.unready_reasons()) == (["relay app:outbox: it has had no success yet"], [])
-    watched.note(RELAY, report(now, reached=[], milestones=[]))  # a new process of the part
-    assert watched.unready_reasons() == []
-
-
-def get(port, path):
-    try:
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=30) as response:
-            return response.status, response.read().decode()
-    except urllib.error.HTTPError as error:
-        with error:
-            return error.code, error.read().decode()
-
-
-@contextmanager
-def watched_command(folder, *words):
-    """Run `kraft work` with these words, and yield the port of its health check."""
-    log = folder / "log"
-    with (
-        log.open("w") as errors,
-        subprocess.Popen([KRAFT, "work", "--http", "0", *words], cwd=folder, stderr=errors) as command,
-    ):
-        try:
-            wait_until(lambda: PORT.search(log.read_text()))
-            yield PORT.search(log.read_text())[1]
-        finally:
-            command.terminate()
+def test_a_part_is_neither_healthy_nor_ready_at_its_start(now, relay):
+    assert relay.problems()
+    assert relay.unready_reasons()
+    relay.note(RELAY, report(now, reached=["cluster"], milestones=["started"]))
+    assert relay.unready_reasons() == ["relay app:outbox: it has not reached the database yet"]
+    relay.note(RELAY, report(now, milestones=["started"]))
+    assert (relay.problems(), relay.unready_reasons()) == (["relay app:outbox: it has had no success yet"], [])
+    relay.note(RELAY, report(now, reached=[], milestones=[]))  # a new process of the part
+    assert relay.unready_reasons() == []
 
 
 @pytest.mark.ci
@@ -126,12 +92,12 @@ def test_a_worker_and_its_relay_report_their_health_without_a_records_content(tm
     (tmp_path / "app.py").write_text(APPLICATION)
     words = ["-b", kraft_cluster.http_servers, "--outbox", "app:outbox", kraft_topic, "-g", kraft_topic, "--", "true"]
 
-    with watched_command(tmp_path, *words) as port:
-        wait_until(lambda: "kraft_work_outbox_oldest_age_seconds" in get(port, "/metrics")[1])
-        text = get(port, "/metrics")[1]
-        wait_until(lambda: get(port, "/healthz") == (200, "healthy\n"))
-        assert get(port, "/readyz") == (200, "ready\n")
-        assert get(port, "/")[0] == 404
+    with watched(tmp_path, *words) as command:
+        wait_until(lambda: command.metric("kraft_work_outbox_oldest_age_seconds") is not None)
+        text = command.get("/metrics")[1]
+        command.wait_for("/healthz", 200, "healthy")
+        assert command.get("/readyz") == (200, "ready\n")
+        assert command.get("/")[0] == 404
 
     values = values_in(text)
     assert "secret" not in text
