@@ -44,7 +44,12 @@ WORDS = {
     "relay": ["--outbox", "shop:outbox"],
     "inbox": ["--inbox", "shop:inbox"],
 }
-GRANTS = [["write", "orders"], ["read", "orders", "-g", "mails"], ["read", "orders", "-g", "billing"]]
+GRANTS = [
+    ["write", "orders"],
+    ["read", "orders", "-g", "mails"],
+    ["read", "orders", "-g", "billing"],
+    ["create", "dlq.mails"],
+]
 
 
 class Shop:
