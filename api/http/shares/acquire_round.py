@@ -192,6 +192,11 @@ class Round:
         return self.has_result and (self.state is State.LACKS_GROUP or bool(self._silent))
 
     @property
+    def offline_topic_ids(self) -> set[UUID]:
+        """The topics with a partition that has no leader."""
+        return {partition.topic_id for partition in self._leaderless}
+
+    @property
     def failures(self) -> list[Failure]:
         """The last failure of each leader that has had one."""
         return list(self._failures.values())

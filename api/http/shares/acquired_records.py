@@ -70,6 +70,8 @@ class AcquiredRecords(Struct, forbid_unknown_fields=True):
     """The jobs that the node rejects in the worker's place, because their records can't be read. Log them."""
     acknowledged: AcknowledgeResponse | UnsetType = UNSET
     """With `accept` or `request_id`, the outcomes of the accepts and of the renewals that the node has made."""
+    offline_topics: list[str] | UnsetType = UNSET
+    """The topics with a partition that has no leader, if there are any. Its jobs wait until it has one."""
 
 
 def acquired_records(

@@ -53,7 +53,7 @@ GRANTS = [
 
 
 class Shop:
-    """Each order goes through the outbox to `orders`, whose only replica is on node 3."""
+    """Each order goes through the outbox to partition 0 of `orders`, whose only replica is on node 3."""
 
     def __init__(self, cluster, admin, engine, server):
         self.cluster = cluster
@@ -64,12 +64,12 @@ class Shop:
         self.parts = {}
 
     def create_topic(self):
-        placement = [{"partition_id": 0, "broker_ids": [3]}]
+        placement = [{"partition_id": number, "broker_ids": [node_id]} for number, node_id in enumerate([3, 2])]
         self.admin.api.create_topic({"topic_name": "orders", "replicas_assignments": placement})
 
     def order(self, text, delay_s=None):
         with self.engine.begin() as tx:
-            self.outbox.send(tx, "orders", f'"{text}"', delay_s=delay_s)
+            self.outbox.send(tx, "orders", f'"{text}"', partition=0, delay_s=delay_s)
 
     def bills(self):
         with self.engine.connect() as tx:
@@ -172,7 +172,7 @@ FAULTS = {
     # name: how it is made, who is unhealthy, and the orders that have arrived after it
     "an unreachable cluster": (lambda shop: stopped_nodes(shop, 1, 2, 3), ALL, ["during"]),
     "no quorum": (lambda shop: stopped_nodes(shop, 1, 2), ALL, ["during"]),
-    "an offline topic": (lambda shop: stopped_nodes(shop, 3), ALL, ["during"]),
+    "an offline partition": (lambda shop: stopped_nodes(shop, 3), ALL, ["during"]),
     "a revoked permission": (revoked_permission, ALL, ["during"]),
     "a silent database": (silent_database, ("relay", "inbox"), ["during"]),
     "a read-only database": (read_only_database, ("relay", "inbox"), ["during", "beside"]),
