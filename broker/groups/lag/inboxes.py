@@ -8,24 +8,16 @@ have seen that, believes the age that a mark gives.
 """
 
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from broker.groups.lag.standstill import AHEAD_MS_MAX
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from kraft_log.core.inbox.marks import Mark, StopCode, Trouble, mark_in
 from metadata.integers import MAX_INT32
 
-MARK_CHARACTERS_MAX: Final = 1024
-"""Longer metadata is not parsed. An inbox writes less than half of this."""
-
 
 def mark_of(commit: CommittedOffset | None) -> Mark | None:
-    if commit is None or len(commit.metadata) > MARK_CHARACTERS_MAX:
-        return None
-    try:
-        return mark_in(commit.metadata)
-    except RecursionError:
-        return None
+    return None if commit is None else mark_in(commit.metadata)
 
 
 def trouble_of(commit: CommittedOffset | None) -> Trouble | None:

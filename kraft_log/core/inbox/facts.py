@@ -101,6 +101,10 @@ class Facts(NamedTuple):
             return seen
         return seen.in_log(position.topic_id)._replace(restored_end=mark.reached)
 
+    def ends_overruling(self, commit: Commit, position: Position) -> bool:
+        """Return whether this commit of the inbox has replaced the one that a choice overrules."""
+        return self.overruled_offset is not None and self.after_seeing(commit, position).overruled_offset is None
+
     def is_overtaken_by(self, commit: Commit, position: Position) -> bool:
         """Return whether another consumer has committed beyond the position, and no choice has overruled that."""
         return commit.mark is None and commit.offset > max(position.offset or 0, self.overruled_offset or 0)

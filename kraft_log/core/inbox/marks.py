@@ -15,6 +15,8 @@ StopCode = Literal["full", "recreated", "deleted", "lost", "shortened"]
 """`full` means that the partition has `max_parked` parked records. `stops.py` explains the others."""
 
 _START: Final = '{"kraft_inbox":'
+_CHARACTERS_MAX: Final = 1024
+"""Longer metadata is not parsed. An inbox writes less than half of this."""
 
 
 class Trouble(Struct, frozen=True, omit_defaults=True):
@@ -50,9 +52,11 @@ _decode: Final = msgspec.json.Decoder(_Metadata).decode
 
 def mark_in(metadata: str) -> Mark | None:
     """Return the mark in a commit's metadata, or None if that is no inbox's."""
+    if not metadata.startswith(_START) or len(metadata) > _CHARACTERS_MAX:
+        return None
     try:
-        return _decode(metadata).kraft_inbox if metadata.startswith(_START) else None
-    except (msgspec.DecodeError, UnicodeError):
+        return _decode(metadata).kraft_inbox
+    except (msgspec.DecodeError, UnicodeError, RecursionError):
         return None
 
 

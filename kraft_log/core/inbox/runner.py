@@ -313,8 +313,8 @@ class Runner:
             partition.row = row
             if row.id in all_facts:
                 partition.unseen_commits = [seen for seen in (commits.get(key), self._own_commits.get(key)) if seen]
-            elif partition.facts.overruled_offset is not None and (commit := commits.get(key)) and commit.mark:
-                partition.unseen_commits = partition.unseen_commits or [commit]  # it has replaced the overruled one
+            elif (commit := commits.get(key)) and partition.facts.ends_overruling(commit, row.position):
+                partition.unseen_commits = partition.unseen_commits or [commit]
             self._note_state(partition)
         self._held_rows.report()
         self._assignment = assignment

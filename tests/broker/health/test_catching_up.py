@@ -78,7 +78,7 @@ async def test_a_restarted_node_is_ready_before_it_has_caught_up(tmp_path, monke
         topic = await cluster.create(replicas=3)
         await cluster.members[3].leave()
         with monkeypatch.context() as patch:
-            patch.setattr(Fetchers, "follow", lambda *_: None)
+            patch.setattr(Fetchers, "follow", lambda *_, **__: None)
             node = await ready((await cluster.start_node(3)).node)
             assert (await status("/readyz"), await status("/caughtupz")) == (200, 503)
         node._reconciler.reconcile_soon([(topic.topic_id, 0)])

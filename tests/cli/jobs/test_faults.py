@@ -213,6 +213,6 @@ def test_a_deleted_topic_makes_a_failed_row_and_asks_for_a_person_at_the_inbox(s
     shop.wait_for_health(["worker"])
     shop.parts["inbox"].wait_for("/healthz", 503, "has stopped")
     shop.cluster.run("outbox", "retry", "shop:outbox", "--all")
-    shop.cluster.run("inbox", "resume", "shop:inbox", "--at", "oldest")
+    shop.cluster.run("inbox", "resume", "shop:inbox", "--at", "oldest", "-y")
     shop.wait_for_health(ALL)
     wait_until(lambda: shop.bills() == shop.mails() == ["before", "during"])

@@ -129,21 +129,3 @@ def test_the_alerts_fire_for_both_ages_and_for_an_unhealthy_command(tmp_path):
 
     checks = [check("4m", 0), check("8m", 1), check("14m", 2), check("18m", 3)]
     run_promtool(tmp_path, SimpleNamespace(input_series=lambda: series), checks)
-
-
-@pytest.mark.ci
-def test_an_alert_fires_when_all_relays_of_an_outbox_are_gone(tmp_path):
-    relay = 'kraft_work_database_silence_seconds{{part="relay",name="{}",instance="{}"}}'.format
-    series = [
-        {"series": relay("shop", "a"), "values": "0+0x10 stale"},
-        {"series": relay("shop", "b"), "values": "0+0x30 stale"},
-        {"series": relay("mails", "c"), "values": "0+0x200"},
-    ]
-
-    def check(time, names):
-        query = 'count by (name) (ALERTS{alertstate="firing",alertname="KraftOutboxWithoutRelay"})'
-        samples = [{"labels": f'{{name="{name}"}}', "value": 1} for name in names]
-        return {"expr": query, "eval_time": time, "exp_samples": samples}
-
-    checks = [check("14m", []), check("19m", []), check("22m", ["shop"]), check("90m", ["shop"])]
-    run_promtool(tmp_path, SimpleNamespace(input_series=lambda: series), checks)

@@ -32,10 +32,11 @@ def test_a_new_topic_begins_at_its_start_and_an_added_partition_at_its_first_rec
     shop = sqlite_shop
     caplog.set_level(logging.INFO, "kraft_log")
     shop.send("a1 a2")
-    shop.consume(1)
     shop.client.api.update_partition_count(shop.topic, {"partitions_count": 2})
     shop.send("b0 b1", partition=1)
     shop.trim(1, partition=1)
+    commit = {"topic_name": shop.topic, "partition_id": 0, "offset": 1}
+    shop.client.api.commit_consumer_group_offsets(shop.topic, {"offsets": [commit]})
     inbox = shop.inbox(start=start)
     inbox.drain()
     assert sorted(shop.runs) == applied.split()

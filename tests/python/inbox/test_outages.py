@@ -8,7 +8,7 @@ import sqlalchemy as sa
 from sqlalchemy import orm
 
 from kraft_log.core import problems, vitals
-from kraft_log.core.inbox import attempts, verdicts
+from kraft_log.core.inbox import attempts, runner, verdicts
 from kraft_log.inbox import Inbox
 from tests.python.inbox.shops import has_problem, note, parked, running
 from tests.waiting import wait_until
@@ -230,7 +230,8 @@ def test_each_transaction_has_the_limits_and_the_guard_and_keeps_the_application
     assert (shop.runs, shop.notes()) == (3 * [["30s", "5s", "20s", "local"]], "a1 b1")
 
 
-def test_a_retry_of_many_keys_reads_only_a_few_rows_for_each(shop):
+def test_a_retry_of_many_keys_reads_only_a_few_rows_for_each(shop, monkeypatch):
+    monkeypatch.setattr(runner, "LOOK_S", 3600)  # each look counts the parked records, and a slow run has more looks
     events = [f"-{number}" for number in range(300)]
     shop.bad = set(events)
     shop.send(" ".join(events))

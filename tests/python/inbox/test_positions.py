@@ -4,12 +4,14 @@ A docstring that names a project's issue says which public report the test repea
 """
 
 import threading
+from unittest.mock import AsyncMock
 
 import pytest
 import sqlalchemy as sa
 
 from kraft_log import Refused, testing
 from kraft_log.core.inbox import membership
+from kraft_log.core.inbox.membership import Membership
 from kraft_log.inbox import Inbox, add_tables, tables_statements
 from kraft_log.outbox import Outbox
 from tests.python.inbox.shops import Shop, note, parked, running
@@ -78,6 +80,17 @@ def test_a_topic_that_is_restored_while_the_inbox_runs_continues_at_the_stored_o
         wait_until(lambda: inbox.status().stopped_partitions)
         assert (shop.notes(), inbox.resume("stored")) == ("a1 a2", 1)
         wait_until(lambda: shop.notes() == "a1 a2 a3")
+
+
+@pytest.mark.ci
+def test_a_drain_ends_although_the_group_keeps_a_commit_from_before_a_resume(sqlite_shop, monkeypatch):
+    shop = sqlite_shop
+    shop.send("a1 a2")
+    inbox = shop.inbox()
+    inbox.drain()
+    inbox.resume(1, topic=shop.topic, partition=0)
+    monkeypatch.setattr(Membership, "_commit", AsyncMock())
+    assert inbox.drain() == 1
 
 
 @pytest.mark.regression

@@ -18,6 +18,7 @@ CONTROLLER = "kafka_controller_kafkacontroller_activecontrollercount"
 UNDER_REPLICATED = "kafka_server_replicamanager_underreplicatedpartitions"
 FAILED_JOBS = "kraft_share_group_failed_jobs_total"
 STUCK = "kraft_consumer_group_stuck_partitions"
+RELAY = "kraft_work_database_silence_seconds"
 QUEUE = {"sharegroup": "q", "topic": "t"}
 WITH_OWN_ALERT = {"no_leader", "too_few_in_sync", "under_replicated", "transaction_hangs", "disk_slow", "follower_slow"}
 WITH_OWN_ALERT |= {"certificate_expires", "certificate_expires_notice", "group_stuck", "group_gone"}
@@ -251,6 +252,12 @@ STORIES = {
     "dead letters wait": lasting("DeadLettersWait", "kraft_share_group_dead_letters", minutes=16, **QUEUE),
     "a worker is unhealthy": lasting("WorkerUnhealthy", "kraft_work_healthy", 0, minutes=3),
     "no relay sends a row": lasting("OutboxRowOld", "kraft_work_outbox_oldest_age_seconds", 301),
+    "the last relay is gone": Story("OutboxWithoutRelay").add(
+        RELAY, lambda minute: 0 if minute < 5 else None, part="relay"
+    ),
+    "one of two relays is gone": Story()
+    .add(RELAY, lambda minute: 0 if minute < 5 else None, part="relay")
+    .add(RELAY, 0, node=2, part="relay"),
     "a record stays parked": lasting("InboxRecordParked", "kraft_work_inbox_oldest_age_seconds", 901),
 }
 
