@@ -86,9 +86,13 @@ class Facts(NamedTuple):
     def after_seeing(self, commit: Commit, position: Position) -> Facts:
         """Return the facts with what one of the inbox's own commits shows. It must be older than the position."""
         mark = commit.mark
-        if mark is None or position.topic_id is None or mark.topic_id != position.topic_id:
+        if mark is None or mark.topic_id is None:
             return self
-        known = self.in_log(position.topic_id)
+        # A resume leaves the log open until the next read, so a backup of that time has a position without one.
+        is_since_resume = self.overruled_offset is not None and mark.chosen_ms >= self.chosen_ms
+        if mark.topic_id != position.topic_id and not (position.topic_id is None and is_since_resume):
+            return self
+        known = self.in_log(mark.topic_id)
         offset = position.offset or 0
         reaches_further = mark.reached > max(offset, known.repeat_end)
         if mark.chosen_ms < self.chosen_ms:  # only a reset wants to know how far the inbox had come before it
@@ -99,7 +103,7 @@ class Facts(NamedTuple):
             seen = self._replace(overruled_offset=None, chosen_ms=mark.chosen_ms)
         if not is_restored or mark.reached <= (known.restored_end or 0):
             return seen
-        return seen.in_log(position.topic_id)._replace(restored_end=mark.reached)
+        return seen.in_log(mark.topic_id)._replace(restored_end=mark.reached)
 
     def ends_overruling(self, commit: Commit, position: Position) -> bool:
         """Return whether this commit of the inbox has replaced the one that a choice overrules."""

@@ -54,10 +54,14 @@ class Membership:
         """The group's commits as of the last assignment, and this instance's later ones. Each change replaces it."""
         self.sizes: dict[str, int] = {}
         """The number of partitions of each topic, as of the last assignment."""
+        self.assignments_count = 0
+        """How often the instance has got partitions. Others may have had them in between, also if they are the same."""
+        self.seen_assignments_count = 0
+        """The count for which the instance has compared `commits` with its positions. Until then it commits nothing."""
         self.is_settled = False
         """Whether the group has given the instance its partitions, which may be none."""
         self.obstacle: str | None = None
-        """Why the instance has waited outside the group for longer than a dead member would stay in it."""
+        """What the group's other members keep from the instance, once they have stayed longer than a dead one would."""
         self._session = session
         self._topics = topics
         self._name = name
@@ -67,7 +71,7 @@ class Membership:
         self._instance_database_id = ""
         self._instance = self._new_instance()
         self._has_begun = False
-        self._waiting_since_s = math.inf
+        self._shared_since_s = math.inf
         self._members_due_s = -math.inf
         self._assignment: frozenset[Partition] = frozenset()
         self._interval_s = FIRST_POLL_INTERVAL_S
@@ -164,7 +168,7 @@ class Membership:
         # If instances of two databases have joined together, those with the lower id stay.
         rivals = [host for other_id, host in databases.items() if not is_member or other_id < database_id]
         must_wait = bool(rivals) or (bool(consumers) and not self._has_begun)
-        self._waiting_since_s = min(self._waiting_since_s, asked_s) if must_wait else math.inf
+        self._shared_since_s = min(self._shared_since_s, asked_s) if consumers or databases else math.inf
         if not consumers and not databases:
             self.obstacle = None
             self._problems.end("members", "its group has no other member any more")
@@ -179,7 +183,7 @@ class Membership:
             advice = "The inbox begins when all consumers have left." if must_wait else "Stop that consumer."
         effect = "it waits outside its group, which has" if must_wait else "its group gives some partitions to"
         text = f"{effect} {strangers}. {advice}"
-        self.obstacle = text if asked_s > self._waiting_since_s + SESSION_TIMEOUT_S_MIN else None
+        self.obstacle = text if asked_s > self._shared_since_s + SESSION_TIMEOUT_S_MIN else None
         self._problems.note("members", text, bars_readiness=bool(rivals))
         if not rivals:  # the deployment may be meant to replace the consumer
             vitals.note_milestone("started")
@@ -210,9 +214,12 @@ class Membership:
 
     def _assign(self, assignment: frozenset[Partition]) -> None:
         self._assignment = assignment
+        self.assignments_count += bool(assignment)
         self._on_change()
 
     async def _commit(self) -> None:
+        if self.seen_assignments_count != self.assignments_count:
+            return
         wanted = self.due_commits.copy()
         due = {
             partition: commit

@@ -150,6 +150,8 @@ def reset(store: Store, execute: Execute, wanted: Reset) -> None:
     now_ms = store.facts.lock(execute)
     rows = store.lock_rows(execute, None, None)
     all_facts = store.facts_of(execute, rows)
+    for row in filter(waits_for_start, rows):  # the consumer's records belong to the rebuild
+        all_facts[row.id] = all_facts[row.id]._replace(first_offset=0)
     begun_topics = {row.topic for row in rows}
     unbegun = {
         topic: bounds
@@ -206,7 +208,7 @@ def _rebuilding(  # noqa: PLR0917 - they are the steps of one decision
     commit = wanted.survey.commits.get(key)
     topic_id = position.topic_id if bounds is None else bounds.topic_id
     is_same_log = (former.first_topic_id or position.topic_id) in (None, topic_id)
-    first_offset = former.first_offset if is_same_log and not (row and waits_for_start(row)) else 0
+    first_offset = former.first_offset if is_same_log else 0
     if bounds is not None and wanted.accepts_loss:
         first_offset = min(max(first_offset, bounds.starts.get(partition, 0)), bounds.ends.get(partition, 0))
     facts = overruling(former, commit, now_ms)
@@ -215,11 +217,13 @@ def _rebuilding(  # noqa: PLR0917 - they are the steps of one decision
         return Change(Position(topic_id, first_offset), facts=facts.without_repeats())
     applied_end = position.offset or 0
     follows_consumer = row is None or (row.stop_reason is not None and Stop.of(row.stop_reason).is_about_commit)
-    if follows_consumer and commit is not None:
+    if commit is not None and (follows_consumer or former.is_overtaken_by(commit, position)):
         applied_end = max(applied_end, commit.offset)
     known = facts.in_log(position.topic_id or topic_id)
     valid_end = wanted.survey.valid_ends.get(key, max(applied_end, known.repeat_end))
     facts = _after_repeats(known, applied_end, valid_end, parked_offsets, 0 if bounds is None else bounds.loss_mark)
+    if former.has_lost_records and parked_offsets:  # their offsets may belong to applied records of the present log
+        facts = facts._replace(restored_end=facts.repeat_end)
     return Change(Position(topic_id, first_offset), facts=facts._replace(repeat_topic_id=topic_id))
 
 

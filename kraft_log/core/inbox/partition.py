@@ -300,7 +300,7 @@ class Partition:
 
     def _with_one_repeat_kind(self, records: Sequence[Record]) -> tuple[RepeatKind | None, Sequence[Record]]:
         """Return why the first record is applied again, and the first records for which the same holds."""
-        facts = self.facts.in_log(self.cursor.position.topic_id)
+        facts = self.facts.in_log(self.cursor.position.topic_id or self.facts.repeat_topic_id)
         if not facts.repeat_end:
             return None, records
         kind, first_records = next(itertools.groupby(records, lambda record: facts.repeat_kind(record.offset)))

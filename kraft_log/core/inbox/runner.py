@@ -168,7 +168,8 @@ class Runner:
             self._problems.end("database", "it has reached its database again")
             if not self._problems.has_pauses:
                 self._attempts.reset_time_limit()
-            if self._membership.is_settled and not self._assignment and not self._membership.assignment:
+            is_spare = self._membership.is_settled and not self._assignment and not self._membership.assignment
+            if is_spare and self._membership.sizes:
                 vitals.note_milestone("worked")  # other instances have all partitions
             if not is_busy:
                 self._news.wait(self._idle_s())
@@ -200,7 +201,7 @@ class Runner:
 
     def _step(self) -> bool:
         """Do what can be done now, and return whether there was anything."""
-        if self._membership.assignment != self._assignment or monotonic() >= self._look_due_s:
+        if self._is_reassigned or monotonic() >= self._look_due_s:
             self._look()
         for topic in self._plan.handlers:
             self._read(topic)
@@ -212,6 +213,11 @@ class Runner:
                 self._do(partition, work)
                 is_busy = True
         return is_busy
+
+    @property
+    def _is_reassigned(self) -> bool:
+        group = self._membership
+        return group.assignment != self._assignment or group.assignments_count != group.seen_assignments_count
 
     def _work_of(self, partition: Partition) -> Callable[[], None] | None:
         if partition.unseen_commits:
@@ -230,11 +236,13 @@ class Runner:
         finally:
             if partition.failures_count > former_count:
                 self._next_retry_s = monotonic() + (monotonic() - began_s)
+                key = partition.row.topic, partition.row.partition
+                self._partitions[key] = self._partitions.pop(key)  # so another partition gets the next retry
 
     def _do(self, partition: Partition, work: Callable[[], None]) -> None:
         former_count = partition.applied_count
         with self._membership.working:
-            if self._membership.assignment != self._assignment:
+            if self._is_reassigned:
                 return
             try:
                 work()
@@ -280,10 +288,8 @@ class Runner:
             self._problems.note(partition.name, f"{partition.name} has stopped, because {reason}")
         key = row.topic, row.partition
         trouble = self._troubles.of(row, self._own_commits.get(key) or self._membership.commits.get(key))
-        is_known = (partition.has_read or reason is not None) and None not in (
-            row.position.topic_id,
-            row.position.offset,
-        )
+        is_checked = partition.has_read and row.position.topic_id is not None
+        is_known = (is_checked or reason is not None) and row.position.offset is not None
         if trouble is None or partition.unseen_commits:
             self._membership.due_commits.pop(key, None)
         elif is_known:
@@ -295,6 +301,7 @@ class Runner:
     def _look(self) -> None:
         """Read the inbox's rows, and begin anew with each partition that is new or that someone else has changed."""
         attempts = self._attempts
+        assignments_count = self._membership.assignments_count  # first, so that it is not ahead of the assignment
         assignment = self._membership.assignment
         commits = self._membership.commits  # before the rows, so that no commit is ahead of a position that it is for
         store = Store(self._plan.name, self._place.database.dialect, self._place.prefix(attempts.read), self._drain)
@@ -302,7 +309,8 @@ class Runner:
         self._rows = store.rows(attempts.read)
         self._begin_topics(store, assignment, commits)
         rows = {(row.topic, row.partition): row for row in self._rows if self._is_own(row, assignment)}
-        for key in self._partitions.keys() - rows.keys():
+        kept = rows.keys() if assignments_count == self._membership.seen_assignments_count else ()
+        for key in self._partitions.keys() - kept:
             self._forget(key)
         self._troubles.count(store, attempts.read, rows.values(), at_once=self._drain is not None)
         stamps = {key: partition.row.stamp for key, partition in self._partitions.items()}
@@ -318,6 +326,7 @@ class Runner:
             self._note_state(partition)
         self._held_rows.report()
         self._assignment = assignment
+        self._membership.seen_assignments_count = assignments_count
         self._look_due_s = monotonic() + LOOK_S
 
     def _join(self, store: Store) -> None:

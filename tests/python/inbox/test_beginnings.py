@@ -170,6 +170,62 @@ def test_a_running_instance_reports_a_consumer_and_keeps_its_partition(sqlite_sh
         wait_until(lambda: not vitals.problems)
 
 
+@pytest.mark.regression
+def test_a_drain_raises_if_a_consumer_joins_and_keeps_one_of_its_partitions(sqlite_shop):
+    shop = sqlite_shop
+    shop.recreate_topic(partitions=2)
+    shop.send("a1 a2", partition=0)
+    shop.send("b1 b2", partition=1)
+    with contextlib.ExitStack() as stack:
+
+        def handle(_, event):
+            shop.runs.append(event)
+            if len(shop.runs) == 1:
+                stack.enter_context(shop.client.consume(shop.topic, group=shop.topic, auto_commit=False)).poll(25)
+
+        with pytest.raises(RuntimeError, match="gives some partitions to the consumer"):
+            shop.inbox(handle).drain()
+
+
+@pytest.mark.regression
+def test_a_partition_stops_that_a_consumer_has_had_during_one_slow_call(sqlite_shop):
+    shop = sqlite_shop
+    shop.recreate_topic(partitions=2)
+    shop.send("a1 a2 a3", partition=0)
+    shop.send("b1 b2 b3", partition=1)
+    consumed = []
+
+    def owners():
+        return [lag["client_id"] or "" for lag in shop.client.api.list_consumer_lags(shop.topic)["data"]]
+
+    def handle(_, event):
+        shop.runs.append(event)
+        if len(shop.runs) == 1:
+            with shop.client.consume(shop.topic, group=shop.topic) as records:
+                consumed.extend(records.poll(25).json() for _ in range(3))
+            wait_until(lambda: [owner[:6] for owner in owners()] == 2 * ["inbox-"])
+            wait_until(lambda: not vitals.problems)
+
+    with pytest.raises(RuntimeError, match="offset 3, which this inbox has not committed"):
+        shop.inbox(handle, time_limit_s=120).drain()
+    assert not set(consumed[1:]) & set(shop.runs)
+
+
+@pytest.mark.regression
+def test_an_instance_that_lacks_its_topic_has_had_no_success(sqlite_shop, monkeypatch):
+    shop = sqlite_shop
+    monkeypatch.setattr(vitals, "milestones", set())
+    monkeypatch.setattr(membership, "HEARTBEAT_S", membership.FIRST_POLL_INTERVAL_S)  # so it is settled at once
+    shop.client.delete_topic(shop.topic)
+    with running(shop.inbox()):
+        wait_until(lambda: has_problem("waits for its topic"))
+        noted_s = vitals.reached_s["database"]
+        wait_until(lambda: vitals.reached_s["database"] > noted_s + 0.5)
+        assert "worked" not in vitals.milestones
+        shop.client.create_topic(shop.topic, partitions=1)
+        wait_until(lambda: "worked" in vitals.milestones)
+
+
 @pytest.fixture
 def other_shop(sqlite_shop, tmp_path):
     yield (other := Shop(sa.create_engine(f"sqlite:///{tmp_path}/other.db"), sqlite_shop.client, sqlite_shop.topic))

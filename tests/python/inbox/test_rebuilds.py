@@ -121,6 +121,65 @@ def test_a_reset_is_refused_after_its_topic_was_recreated(sqlite_shop, is_resume
 
 
 @pytest.mark.regression
+def test_a_reset_before_the_choice_of_a_start_is_refused_if_records_of_the_consumer_are_gone(sqlite_shop):
+    shop = sqlite_shop
+    shop.send("a1 a2 a3")
+    shop.consume(2)
+    shop.trim(1)
+    inbox = shop.inbox()
+    with pytest.raises(RuntimeError, match="has no position"):
+        inbox.drain()
+    with pytest.raises(RuntimeError, match="no longer has the offsets 0 to 0"):
+        inbox.reset()
+
+
+@pytest.mark.regression
+def test_a_rebuild_after_a_rollback_to_the_consumer_adds_no_rows_for_its_records(sqlite_shop):
+    mailer = Mailer(shop := sqlite_shop)
+    inbox = mailer.inbox()
+    shop.send("a1")
+    inbox.drain()
+    shop.send("a2 a3")
+    shop.consume(1)
+    mailer.rebuild(inbox)
+    assert (shop.notes(), mailer.take_mails()) == ("a1 a2 a3", "a1 a3")
+
+
+@pytest.mark.regression
+def test_a_parked_record_of_a_former_log_lets_no_row_of_the_present_one_leave_twice(sqlite_shop):
+    mailer = Mailer(shop := sqlite_shop)
+    inbox = mailer.inbox()
+    shop.bad = {"a1"}
+    shop.send("a1")
+    inbox.drain()
+    shop.recreate_topic()
+    shop.send("b1 c1")
+    with pytest.raises(RuntimeError, match="recreated"):
+        inbox.drain()
+    inbox.resume("oldest")
+    inbox.drain()
+    mailer.rebuild(inbox, accept_loss=True)
+    assert (mailer.take_mails(), [row.status for row in mailer.outbox.failed_rows()]) == ("b1 c1", ["in_doubt"])
+
+
+@pytest.mark.regression
+def test_a_restore_is_noticed_whose_backup_was_made_right_after_a_resume(sqlite_shop, tmp_path):
+    mailer = Mailer(shop := sqlite_shop)
+    inbox = mailer.inbox()
+    shop.send("a1")
+    inbox.drain()
+    inbox.resume(1, topic=shop.topic, partition=0)
+    shutil.copy(shop.engine.url.database, tmp_path / "backup")
+    shop.send("a2")
+    inbox.drain()
+    assert mailer.take_mails() == "a1 a2"
+    shop.engine.dispose()
+    shutil.copy(tmp_path / "backup", shop.engine.url.database)
+    inbox.drain()
+    assert (mailer.take_mails(), [row.status for row in mailer.outbox.failed_rows()]) == ("a1", ["in_doubt"])
+
+
+@pytest.mark.regression
 def test_a_partition_stops_if_retention_overtakes_its_rebuild(mailer):
     shop = mailer.shop
     shop.send("a1 a2")

@@ -8,7 +8,7 @@ import time
 import pytest
 import sqlalchemy as sa
 
-from kraft_log import Reject
+from kraft_log import Reject, Retry
 from kraft_log.core.inbox.series import Failure
 from kraft_log.core.inbox.verdicts import History, RetryRules, verdict_of
 from kraft_log.inbox import Inbox
@@ -168,3 +168,34 @@ def test_a_commit_has_the_counts_of_parked_records_and_the_code_of_a_stop_but_no
             inbox.drain()
         stops += committed()
     assert stops == 2 * [(3, {"stop": "deleted", "stopped_since_ms": stops[0][1]["stopped_since_ms"]})]
+
+
+@pytest.mark.regression
+def test_the_failing_retries_of_one_partition_leave_another_its_turn(sqlite_shop):
+    shop = sqlite_shop
+
+    def handle(_, event):
+        shop.runs.append(event)
+        raise Retry(delay_s=0)
+
+    shop.recreate_topic(partitions=2)
+    shop.send("a1 b1", partition=0)
+    shop.send("x1 y1", partition=1)
+    with running(shop.inbox(handle, retry_delays_s=[1])):
+        wait_until(lambda: len(set(shop.runs)) == 4)
+        shop.runs.clear()
+        wait_until(lambda: len(shop.runs) >= 60)
+    assert min(map(shop.runs.count, ["a1", "b1", "x1", "y1"])) >= len(shop.runs) / 8
+
+
+@pytest.mark.regression
+def test_the_group_learns_of_a_stop_that_follows_a_resume_at_once(sqlite_shop):
+    shop = sqlite_shop
+    shop.send("a1")
+    inbox = shop.inbox()
+    inbox.drain()
+    inbox.resume(99, topic=shop.topic, partition=0)
+    with pytest.raises(RuntimeError, match="ends before the stored offset 99"):
+        inbox.drain()
+    [row] = shop.client.api.list_consumer_group_offsets(shop.topic)["data"]
+    assert json.loads(row["metadata_text"])["kraft_inbox"]["trouble"]["stop"] == "shortened"
