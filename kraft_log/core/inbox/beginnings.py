@@ -76,9 +76,12 @@ def begin(store: Store, execute: Execute, topic: NewTopic) -> str | None:
             # An earlier release's reset has deleted the position, and no reset uses `start`.
             facts = overruling(left.facts.without_repeats(), commit, now_ms)
             new[partition] = Change(Position(bounds.topic_id, facts.first_offset), facts=facts)
-        elif marks and topic.start != "group":  # the database was restored from a backup that lacks the topic
-            offset = marks[partition].first_offset if partition in marks else 0
-            new[partition] = Change(Position(bounds.topic_id, offset), facts=Facts(first_offset=offset))
+        elif (mark := marks.get(partition)) is not None:  # the database was restored from a backup without the topic
+            facts = Facts(first_offset=mark.first_offset, adopted_offset=mark.adopted_offset)
+            offset = max(mark.first_offset, mark.adopted_offset)
+            new[partition] = Change(Position(bounds.topic_id, offset), facts=facts)
+        elif marks and topic.start != "group":
+            new[partition] = Change(Position(bounds.topic_id, 0), facts=Facts())
         else:
             new[partition] = chosen[partition] = _first_change(topic, partition, commit, now_ms)
     store.add_positions(execute, topic.name, new)
@@ -105,7 +108,9 @@ def _first_change(topic: NewTopic, partition: int, commit: Commit | None, now_ms
         return Change(Position(bounds.topic_id, end), facts=facts._replace(first_offset=end))
     if topic.start == "group":
         offset = earliest if commit is None else commit.offset
-        return Change(Position(bounds.topic_id, offset), facts=facts._replace(first_offset=0))
+        return Change(
+            Position(bounds.topic_id, offset), facts=facts._replace(first_offset=0, adopted_offset=offset or 0)
+        )
     if topic.start is None and commit is not None and commit.mark is None:
         return Change(Position(bounds.topic_id), stop_reason=stops.without_start(commit.offset), facts=facts)
     return Change(Position(bounds.topic_id, earliest), facts=facts)

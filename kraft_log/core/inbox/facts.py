@@ -41,6 +41,8 @@ class Facts(NamedTuple):
     first_topic_id: str | None = None
     """The log in which the inbox has begun. None means that of the position."""
     first_offset: int = 0
+    adopted_offset: int = 0
+    """Where the inbox has taken over from a consumer. A backup from before that has the effects up to there."""
     has_lost_records: bool = False
     """Whether an operator has continued the partition after the loss of records that it had applied."""
     repeat_topic_id: str | None = None
@@ -81,7 +83,8 @@ class Facts(NamedTuple):
     def commit_at(self, position: Position, database_id: str, trouble: Trouble) -> Commit:
         offset = position.offset or 0
         reached = max(offset, self.in_log(position.topic_id).repeat_end)
-        return Commit(offset, Mark(database_id, position.topic_id, self.chosen_ms, self.first_offset, reached, trouble))
+        beginning = self.chosen_ms, self.first_offset, self.adopted_offset
+        return Commit(offset, Mark(database_id, position.topic_id, *beginning, reached, trouble))
 
     def after_seeing(self, commit: Commit, position: Position) -> Facts:
         """Return the facts with what one of the inbox's own commits shows. It must be older than the position."""

@@ -37,7 +37,8 @@ class Mark(Struct, frozen=True, omit_defaults=True):
     topic_id: str | None
     chosen_ms: Number
     first_offset: Number
-    """This and `chosen_ms` are those of the partition's `Facts`."""
+    adopted_offset: Number
+    """These three are those of the partition's `Facts`."""
     reached: Number
     """The offset below which the records may have been applied. It stays ahead while they are applied again."""
     trouble: Trouble = Trouble()

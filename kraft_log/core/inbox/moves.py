@@ -73,12 +73,13 @@ def _resumed(row: PositionRow, former: Facts, wanted: Resumption, now_ms: int) -
     if stop is None or stop.kind == "consumer":
         facts = facts._replace(first_offset=min(facts.first_offset, offset or 0))
     elif stop.kind == "start" and wanted.at != "oldest":  # the consumer's records belong to a rebuild
-        facts = facts._replace(first_offset=0)
+        facts = facts._replace(first_offset=0, adopted_offset=offset or 0)
     elif stop.kind == "recreated" and wanted.at == "stored":  # the new log has the same records
         facts = facts._replace(first_topic_id=None)
     elif stop.kind == "recreated" or stop.has_lost_read_records:
         first_offset = min(facts.first_offset, offset or 0)
         facts = facts._replace(first_topic_id=None, first_offset=first_offset, has_lost_records=True)
+        facts = facts._replace(adopted_offset=min(facts.adopted_offset, offset or 0))
     return Change(Position(offset=offset), trial=row.trial, facts=facts)
 
 
@@ -211,7 +212,7 @@ def _rebuilding(  # noqa: PLR0917 - they are the steps of one decision
     first_offset = former.first_offset if is_same_log else 0
     if bounds is not None and wanted.accepts_loss:
         first_offset = min(max(first_offset, bounds.starts.get(partition, 0)), bounds.ends.get(partition, 0))
-    facts = overruling(former, commit, now_ms)
+    facts = overruling(former if is_same_log else former._replace(adopted_offset=0), commit, now_ms)
     facts = facts._replace(first_topic_id=topic_id, first_offset=first_offset, has_lost_records=False)
     if wanted.resends:
         return Change(Position(topic_id, first_offset), facts=facts.without_repeats())

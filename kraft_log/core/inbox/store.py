@@ -36,6 +36,8 @@ _POSITION_COLUMNS: Final = ("topic_id", "next_offset", "leader_epoch", "last_off
 _TRIAL_COLUMNS: Final = ("trial_instance", "trial_offset", "trial_count")
 _CHANGING_COLUMNS: Final = (*_POSITION_COLUMNS, *_TRIAL_COLUMNS, "parked_count", "stop_reason")
 _DUE_MS: Final = "{now} + CAST(:delay_ms AS BIGINT)"
+POSTPONED: Final = "postponed by "
+"""The start of a record's error if its last failure has used no delivery."""
 decode_record: Final = msgspec.msgpack.Decoder(Record).decode
 
 
@@ -134,7 +136,8 @@ class Store:
         self._no_wait = " FOR UPDATE NOWAIT" if dialect == "postgresql" else ""
         self._is_due = "due_ms <= {now}"
         if drain is not None:
-            awaited = f"error IS NULL OR failures_count BETWEEN 1 AND {drain.failures_max:d}"
+            is_counted = f"substr(error, 1, {len(POSTPONED)}) <> '{POSTPONED}'"
+            awaited = f"error IS NULL OR (failures_count BETWEEN 1 AND {drain.failures_max:d} AND {is_counted})"
             self._is_due += f" AND (due_ms <= {drain.began_ms:d} OR {awaited})"
 
     # ---- for an instance

@@ -67,6 +67,7 @@ FACTS: Final = Table(
         Column("overruled_offset", "number", is_nullable=True),
         Column("first_topic_id", "text", is_nullable=True),
         Column("first_offset", "number", is_nullable=True),
+        Column("adopted_offset", "number", is_nullable=True),
         Column("has_lost_records", "number", is_nullable=True),
         Column("repeat_topic_id", "text", is_nullable=True),
         Column("reset_end", "number", is_nullable=True),

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kraft_log.core.inbox.held_rows import place_of
 from kraft_log.core.inbox.series import scope_of
-from kraft_log.core.inbox.store import Verdict
+from kraft_log.core.inbox.store import POSTPONED, Verdict
 from kraft_log.core.logs import log
 from kraft_log.core.problems import first_line
 from kraft_log.core.queues.failure_kinds import kind_of_error
@@ -72,7 +72,7 @@ def verdict_of(failure: Failure, history: History, rules: RetryRules, secrets: S
         return Verdict(history.failures_count, DOUBTFUL_DELAYS_S[parkings_count], text)
     chosen_s: float | None = getattr(error, "delay_s", None) if isinstance(error, Retry) else None
     if isinstance(error, Retry) and not error.uses_delivery:
-        return Verdict(history.failures_count, chosen_s, text)
+        return Verdict(history.failures_count, chosen_s, POSTPONED + text)
     count = history.failures_count + 1
     fatal_count = _fatal_count(history) + 1 if _FATAL_ERROR.fullmatch(text) else 0
     if fatal_count > 1:

@@ -7,7 +7,7 @@ import time
 import pytest
 import sqlalchemy as sa
 
-from kraft_log import testing
+from kraft_log import Message, testing
 from kraft_log.core.inbox.facts import Facts
 from kraft_log.inbox import Inbox
 from kraft_log.outbox import Outbox
@@ -297,3 +297,22 @@ def test_a_gap_in_a_topic_that_is_not_compacted_causes_no_warning(sqlite_shop, c
         batch.send(shop.topic, '"a2"')
     assert inbox.drain() == 1
     assert "tombstone" not in caplog.text
+
+
+@pytest.mark.ci
+def test_a_backup_without_an_adopted_topic_continues_where_the_consumer_has_ended(sqlite_shop, kraft_cluster, tmp_path):
+    shop = sqlite_shop
+    shop.inbox().drain()
+    refunds = kraft_cluster.create_topic(partitions=1)
+    shop.client.send_many(refunds, [Message('"by the consumer"'), Message('"r2"')])
+    commit = {"topic_name": refunds, "partition_id": 0, "offset": 1}
+    shop.client.api.commit_consumer_group_offsets(shop.topic, {"offsets": [commit]})
+    shutil.copy(shop.engine.url.database, tmp_path / "backup")
+    inbox = shop.inbox()
+    inbox.on(refunds, str, start="group")(note)
+    inbox.drain()
+
+    shop.engine.dispose()
+    shutil.copy(tmp_path / "backup", shop.engine.url.database)
+    inbox.drain()
+    assert shop.notes() == "r2"

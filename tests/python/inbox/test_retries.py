@@ -199,3 +199,17 @@ def test_the_group_learns_of_a_stop_that_follows_a_resume_at_once(sqlite_shop):
         inbox.drain()
     [row] = shop.client.api.list_consumer_group_offsets(shop.topic)["data"]
     assert json.loads(row["metadata_text"])["kraft_inbox"]["trouble"]["stop"] == "shortened"
+
+
+def test_a_drain_does_not_wait_for_a_record_that_keeps_postponing_itself(sqlite_shop):
+    shop = sqlite_shop
+    shop.send("a1")
+
+    def handle(tx, event):
+        shop.runs.append(event)
+        if len(shop.runs) < 30:
+            raise Retry(delay_s=0, uses_delivery=len(shop.runs) == 1)
+
+    inbox = shop.inbox(handle, retry_delays_s=[1])
+    inbox.drain()
+    assert (len(shop.runs), parked(inbox)) == (2, {"a1": "retrying"})
