@@ -3,6 +3,8 @@
 A suite that was begun continues with `scripts/test --resume`, so only its failed, skipped and missing tests run again.
 """
 
+# ruff: noqa: T201 - this is a command
+
 import argparse
 import json
 import subprocess

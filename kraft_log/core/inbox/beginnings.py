@@ -108,9 +108,8 @@ def _first_change(topic: NewTopic, partition: int, commit: Commit | None, now_ms
         return Change(Position(bounds.topic_id, end), facts=facts._replace(first_offset=end))
     if topic.start == "group":
         offset = earliest if commit is None else commit.offset
-        return Change(
-            Position(bounds.topic_id, offset), facts=facts._replace(first_offset=0, adopted_offset=offset or 0)
-        )
+        facts = facts._replace(first_offset=0, adopted_offset=offset or 0)
+        return Change(Position(bounds.topic_id, offset), facts=facts)
     if topic.start is None and commit is not None and commit.mark is None:
         return Change(Position(bounds.topic_id), stop_reason=stops.without_start(commit.offset), facts=facts)
     return Change(Position(bounds.topic_id, earliest), facts=facts)

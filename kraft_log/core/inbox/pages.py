@@ -100,7 +100,7 @@ def next_wait_ms(idle_ms: int, partitions_count: int) -> int:
 
     A node's work for a read grows with its partitions. A longer wait delays no record, but hides a frozen node.
     """
-    return max(WAIT_MS, min(2 * idle_ms, partitions_count * _IDLE_WAIT_MS_PER_PARTITION, IDLE_WAIT_MS_MAX))
+    return max(WAIT_MS, min(4 * idle_ms, partitions_count * _IDLE_WAIT_MS_PER_PARTITION, IDLE_WAIT_MS_MAX))
 
 
 async def read_pages(session: Session, topic: str, cursors: Mapping[int, Cursor], wait_ms: int) -> dict[int, Result]:
