@@ -63,6 +63,10 @@ from metadata.delta import NOTHING, Delta
 from metadata.image import CommandId, Image
 from wire.errors import ErrorCode, RefusedError
 
+_FIRST_ERROR_CODES: Final = frozenset(
+    {*range(-1, 29), 31, 32, *range(35, 48), 56, 57, 59, *range(68, 73), *range(74, 88), 89, 95, *range(100, 105), 106}
+    | {107, 114, 115}
+)
 INITIAL_TRANSACTION_VERSION: Final = 2
 """The `transaction.version` that a cluster gets when it reaches metadata version 3.
 
@@ -86,6 +90,8 @@ def apply(image: Image, index: int, proposal: Proposal) -> ApplyResult:
         applied = _HANDLERS[type(proposal.command)](image, index, proposal.command)
     except RefusedError as error:
         applied = ApplyResult(image, NOTHING, Refused.of(error, index=index))
+    if image.cluster_metadata_version < features.UNKNOWN_ERROR_CODES:
+        applied = applied._replace(answer=_as_stored_at_first_version(applied.answer))
     after = structs.replace(applied.image, applied_index=index)
     if command_id is not None:
         after = _remember(after, command_id, applied.answer)
@@ -218,3 +224,10 @@ _HANDLERS: Final[dict[type, Callable[[Image, int, Any], ApplyResult]]] = {
     ForgetLosses: log_loss_entries.forget_losses,
     Recover: history_entries.recover,
 }
+
+
+def _as_stored_at_first_version(answer: Answer) -> Answer:
+    """Version 1 has stored no other error codes, and a replay of its entries must give the images of its snapshots."""
+    if isinstance(answer, Refused) and answer.code not in _FIRST_ERROR_CODES:
+        return structs.replace(answer, code=ErrorCode.INVALID_REQUEST)
+    return answer

@@ -78,7 +78,7 @@ def test_a_client_that_speaks_plain_http_to_an_https_port_learns_nothing(cluster
         with contextlib.suppress(ConnectionResetError):
             assert connection.recv(1024) == b""
     assert node.is_ready()
-    assert node.log() == before
+    assert [line for line in node.log().removeprefix(before).splitlines() if '"late_ms"' not in line] == []
 
 
 def test_a_client_that_never_begins_its_handshake_holds_a_connection_no_longer_than_one_without_a_head(

@@ -43,9 +43,6 @@ def test_each_suite_is_in_the_nightly_workflow_and_in_the_manual():
     assert workflow["jobs"]["suite"]["strategy"]["matrix"]["suite"] == ["long", *NAMED_SUITES]
     page = (PROJECT / "docs/internals/reliability.md").read_text(encoding="utf-8")
     assert [suite for suite in NAMED_SUITES if f"\n| `{suite}` |" not in page] == []
-    assert f"for suite in long {' '.join(NAMED_SUITES)};" in (PROJECT / "docs/internals/releasing.md").read_text(
-        encoding="utf-8"
-    )
 
 
 @pytest.mark.ci

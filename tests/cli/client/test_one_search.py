@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.jobs.work import _function_environment
+from cli.jobs.function_environment import function_environment
 from cli.terminal.invocation import Invocation
 from kraft_log import Client
 from kraft_log.core.runtimes.blocking_runtime import run
@@ -65,7 +65,8 @@ def test_a_workers_function_gets_the_path_and_the_token_file(away, monkeypatch):
     Path("token").write_text("secret")
     monkeypatch.setenv("KRAFT_USER", "alice")
     invocation = Invocation(token_file="token", typed={"bootstrap_servers", "token_file"})
-    found = _function_environment(invocation, Client("https://127.0.0.1:1/kafka", token="other")._settings)
+    servers = Client("https://127.0.0.1:1/kafka", token="other")._settings.servers
+    found = function_environment(invocation, lambda: servers)
     monkeypatch.setattr(Client, "_environment", {os.fsdecode(name): os.fsdecode(text) for name, text in found.items()})
     monkeypatch.chdir(away.parent)
     settings = Client()._settings

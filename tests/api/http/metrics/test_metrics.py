@@ -40,12 +40,13 @@ async def api(tmp_path, monkeypatch):
         yield made
 
 
-async def scraped_with_lags(api, count):
-    """Scrape until the lags, which are gathered in the background, have so many series."""
+async def scraped_with_lags(api, count, total=None):
+    """Scrape until the lags, which are gathered in the background, have so many series, and this sum if it is given."""
     async with asyncio.timeout(60):
         while True:
             found = await Scraped.all(api)
-            if count == len(found.series("kafka_consumergroup_lag")):
+            has_total = total is None or total == found.sum("kafka_consumergroup_lag")
+            if count == len(found.series("kafka_consumergroup_lag")) and has_total:
                 return found
             await asyncio.sleep(0.01)  # sleeps: see above
 
@@ -308,7 +309,7 @@ async def test_names_without_bound_are_summed(api, monkeypatch):
         await api.ready(name, number)
         await api.produce(name, 0, *"abcd"[:number])
     assert (await api.commit("g", {("third", 0): 0, ("second", 0): 0})).status == 200
-    found = await scraped_with_lags(api, 1)
+    found = await scraped_with_lags(api, 1, total=3 + 2)
     assert {
         topic for samples in found.by_node.values() for _, labels in samples for key, topic in labels if key == "topic"
     } == {"first", "second"}
