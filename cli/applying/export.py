@@ -43,7 +43,7 @@ class Export:
         """What the file lacks."""
         state = _unless_denied(lambda: read_cluster_state(client, is_whole=True))
         if not sees_all:
-            self.remarks.append(f"The file has only what {client.limited_user or 'this user'} may see.")
+            self.remarks.append(f"The file has only what {client.user_text} may see.")
         quotas = _unless_denied(self._quotas)
         users = None if quotas is None else _unless_denied(self._users)
         if users is None:

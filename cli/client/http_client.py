@@ -251,8 +251,11 @@ class HttpClient:
     @property
     def limited_user(self) -> str | None:
         """The words for the user if ACLs have limited a list that this command has read, or else None."""
-        if not self._has_limited_list.is_set():
-            return None
+        return self.user_text if self._has_limited_list.is_set() else None
+
+    @property
+    def user_text(self) -> str:
+        """The user's name, which is not known with a token or a certificate."""
         login = self.server.access.login
         return login.user if isinstance(login, Login) else "this user"
 
