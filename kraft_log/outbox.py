@@ -355,8 +355,8 @@ class Outbox:
 
     def _load(self, ids: Sequence[str]) -> list[FailedRow]:
         return [
-            FailedRow(row_id, status, topic, to_bytes(key), error, time_of(due_ms))
-            for row_id, status, topic, key, error, due_ms in self._store.failed_rows(ids)
+            FailedRow(row_id, status, topic, to_bytes(key), error, time_of(due_ms), to_bytes(value))
+            for row_id, status, topic, key, error, due_ms, value in self._store.failed_rows(ids)
         ]
 
     def _preview(
@@ -496,6 +496,8 @@ class FailedRow(Struct, frozen=True):
     error: str
     at: dt.datetime | None = None
     """When the row was inserted, or the end of its delay."""
+    value: bytes | None = None
+    """The first 10,000 bytes of the row's value."""
 
 
 def tables_statements(dialect: Literal["postgresql", "sqlite"]) -> list[str]:

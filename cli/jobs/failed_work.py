@@ -43,6 +43,8 @@ class FailedWork(NamedTuple):
     """What the service's list has."""
     document_of: Callable[[Any], Document]
     columns: Columns[Document]
+    loss: str
+    """What a drop does."""
     risks: Mapping[str, str]
     """Why a retry of those with a status needs a confirmation."""
 
@@ -77,7 +79,8 @@ class _Choice(NamedTuple):
     @property
     def none_text(self) -> str:
         is_all = self.chosen == "all" and not self.filters
-        return f"There is no {self.work.noun}." if is_all else f"No {self.work.noun} matches."
+        hint = " --kind needs a whole kind as --summary shows it, and --reason only a part." * ("kind" in self.filters)
+        return f"There is no {self.work.noun}." if is_all else f"No {self.work.noun} matches.{hint}"
 
 
 def _option_of(word: str) -> str:
@@ -121,7 +124,7 @@ def change_command(work: FailedWork, verb: str, text: str) -> click.Command:
     """Return the command `retry` or `drop`."""
 
     @click.argument("ids", metavar="[ID...]", nargs=-1)
-    @click.option("--all", is_flag=True, help=f"{verb.title()} all {work.noun}s that have failed.")
+    @click.option("--all", is_flag=True, help=f"{verb.title()} all {work.noun}s.")
     @click.option("--dry-run", is_flag=True, help=f"Only count and list the selected {work.noun}s.")
     def change_work(*, name: str, ids: tuple[str, ...], summary: bool, dry_run: bool, **given: object) -> None:
         choice = _Choice.of(work, name, ids, given, needs_one=not (summary or dry_run))
@@ -157,7 +160,7 @@ def _confirm(choice: _Choice, verb: str, counts: Counter[str]) -> None:
     work = choice.work
     question = f"{verb.title()} {count(counts.total(), work.noun)} of {printable(choice.name)}?"
     if verb == "drop" and counts:
-        current().confirm(f"{question} That can't be undone.")
+        current().confirm(f"{question} {work.loss}")
     elif risks := [f"{counts[status]:,} of them {risk}." for status, risk in work.risks.items() if counts[status]]:
         current().confirm(" ".join([question, *risks]))
 

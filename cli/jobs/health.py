@@ -50,7 +50,8 @@ class _State:
 
     def unready_reasons(self) -> list[str]:
         barring = [problem.text for problem in self.report.problems.values() if problem.bars_readiness]
-        return barring or self.start_lacks()
+        lacks = self.start_lacks()
+        return barring or (lacks and [*lacks, *(problem.text for problem in self.report.problems.values())])
 
     def unhealthy_reasons(self) -> list[str]:
         reasons = ["its process fails to start: see the command's log"] if self.has_crashed else []

@@ -67,6 +67,7 @@ _RECORDS: Final = FailedWork(
     listed_type=ParkedRecord,
     document_of=_document_of,
     columns=_COLUMNS,
+    loss="Their records are then never applied.",
     risks={},
 )
 
@@ -92,9 +93,10 @@ def status(*, name: str) -> None:
             f"The oldest has waited for {age(round(found.oldest_age_s * 1000))}."
         )
     stops = [
-        printable(f"{partition} has stopped, because {why}") for partition, why in found.stopped_partitions.items()
+        printable(f"{partition} has stopped, because {why.replace('MODULE:INBOX', name)}")
+        for partition, why in found.stopped_partitions.items()
     ]
-    print_document(current(), msgspec.to_builtins(found), [text, *stops])
+    print_document(current(), msgspec.to_builtins(found), [*stops, text])
 
 
 parked: Final = list_command(
@@ -159,8 +161,9 @@ def reset(*, name: str, accept_loss: bool, resend: bool) -> None:
     """Delete an inbox's parked records, and apply all records again from the offsets at which it first began.
 
     To rebuild a projection, stop the inbox's instances, run this command, and only then empty the projection's tables.
-    The command changes nothing if the topics no longer have all these records.
+    If the inbox has replaced a consumer, it begins at offset 0. The command changes nothing if the topics no longer
+    have all these records.
     """
     current().confirm(f"Reset {printable(name)}? It loses its parked records, and applies all records again.")
     call_service("inbox", name, type(None), "reset", accept_loss=accept_loss, resend=resend)
-    print_document(current(), {"is_reset": True}, ["The inbox begins again where it first began."])
+    print_document(current(), {"is_reset": True}, ["The inbox applies all its records again."])

@@ -29,6 +29,7 @@ def _document_of(row: FailedRow) -> dict[str, Any]:
         "status": row.status,
         "topic": row.topic,
         "key": bytes_text(row.key),
+        "value": bytes_text(row.value),
         "timestamp": timestamp_of(row.at),
         "error": row.error,
     }
@@ -46,8 +47,10 @@ _ROWS: Final = FailedWork(
         Column("TOPIC", lambda row: row["topic"]),
         Column("KEY", lambda row: row["key"]),
         Column("ADDED", lambda row: time_text(row["timestamp"]), wide=True),
+        Column("VALUE", lambda row: row["value"], wide=True),
         Column("ERROR", lambda row: row["error"]),
     ),
+    loss="A row that has not been written is then lost.",
     risks={"in_doubt": "may have been written already, and would then be in their topic twice"},
 )
 
@@ -79,7 +82,7 @@ def status(*, name: str) -> None:
 failed: Final = list_command(
     _ROWS,
     "failed",
-    """List an outbox's oldest failed rows. -q prints only their ids.
+    """List an outbox's oldest failed rows. --format wide adds their values, and -q prints only their ids.
 
     A refused row is not in its topic, and a row that is in_doubt may be. Both hold back the later rows of their key.
     """,

@@ -9,6 +9,7 @@ names as Kraft's. So the file imports only `kraft_log` and msgspec.
 import _thread
 import contextlib
 import os
+import re
 import socket
 import sys
 import threading
@@ -36,6 +37,7 @@ from kraft_log.core.queues.delivery_log import application_prints_json
 from kraft_log.core.queues.job_scope import flush_reports
 
 PULSE_S: Final = 0.5
+_MISSING_TABLE: Final = re.compile(r'no such table: \S*kraft_|relation "\S*kraft_\w+" does not exist')
 
 
 class _Host:
@@ -126,7 +128,9 @@ class _Host:
 
 
 def _failure_of(error: Exception) -> Unusable:
-    return Unusable(f"{type(error).__name__}: {error}".partition("\n")[0])
+    text = f"{type(error).__name__}: {error}".partition("\n")[0]
+    advice = ". Create or upgrade the tables with create_tables(), or with Django's migrate."
+    return Unusable(text + advice if _MISSING_TABLE.search(text) else text)
 
 
 if __name__ == "__main__":

@@ -104,7 +104,7 @@ class Problems:
             return
         vitals.problems.pop(self._name_of(subject), None)
         if news is not None and problem.logged_s > -math.inf:
-            log.info("%s%s", self._prefix, news)
+            log.warning("%s%s", self._prefix, news)  # a log without it would end with the problem
 
     def end_all(self) -> None:
         for subject in list(self._problems):

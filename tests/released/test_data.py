@@ -505,7 +505,7 @@ def test_an_inbox_continues_with_its_parked_records_and_a_queue_knows_its_outcom
         with contextlib.closing(sqlite3.connect("ledger.db")) as database:
             return [n for (n,) in database.execute("SELECT n FROM posted ORDER BY id")]
 
-    run("inbox.drain()")
+    run("inbox.create_tables(); inbox.drain()")
     assert posted() == stored["before_the_retry"]
     run("inbox.retry('failed'); inbox.drain()")
     assert posted() == stored["after_the_retry"]

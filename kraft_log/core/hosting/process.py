@@ -108,6 +108,8 @@ def set_up_log(options: HostOptions, *, as_json: bool) -> bool:
         return False
     log.addHandler(handler := logging.NullHandler() if options.is_quiet else logging.StreamHandler())
     handler.setFormatter(JsonFormatter() if as_json else logging.Formatter("kraft: %(message)s"))
+    if options.service is not None and not log.level:  # it logs no line for each record, but where a topic begins
+        log.setLevel(logging.INFO)
     if jobs_log.handlers:
         handler.addFilter(lambda record: record.name != jobs_log.name)
     shows_deliveries = options.runs_tasks and not (options.is_quiet or jobs_log.handlers or jobs_log.level or log.level)

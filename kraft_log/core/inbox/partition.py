@@ -177,7 +177,7 @@ class Partition:
         if facts.restored_end not in (None, former.restored_end):
             log.warning(
                 "inbox %s: %s is read again from the stored offset %d, although it had reached offset %d, as after a "
-                "restore of the database. The outbox rows of these records are held back as in_doubt.",
+                "restore of the database. Outbox rows that may have left before are held back as in_doubt.",
                 self._shared.name,
                 self.name,
                 position.offset or 0,

@@ -331,7 +331,12 @@ class Relay:
             return
         self._writer = None  # the original of a copied database may still use it
         if count:
-            log.error("the outbox holds back %d rows. For each, %s. %s.", count, _DATABASE_BEHIND, _ADVICE)
+            log.error(
+                "the outbox holds back %s. For each, %s. %s.",
+                "1 row" if count == 1 else f"{count} rows",
+                _DATABASE_BEHIND,
+                _ADVICE,
+            )
 
     # ---- batches
 

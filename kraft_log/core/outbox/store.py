@@ -44,6 +44,7 @@ Condition = tuple[str, "Mapping[str, object]"]
 Failure = Literal["refused", "in_doubt"]
 RowStatus = Literal["delayed", "waiting", "claimed", "blocked"] | Failure
 """The column `status` of a row."""
+LISTED_VALUE_BYTES_MAX: Final = 10_000
 Fate = RowStatus | Literal["sent", "removed", "dropped", "eager", "missing"]
 """A row's status, or why the table does not have the row."""
 
@@ -515,9 +516,9 @@ class Store:
         """Return each status with its number of rows and the ms since its oldest row was due."""
         return self._read(f"SELECT {_STATUS}, count(*), {{now}} - min(due_ms) FROM {{schema}}kraft_outbox GROUP BY 1")
 
-    def failed_rows(self, ids: Sequence[str]) -> list[tuple[str, Failure, str, bytes | None, str, int]]:
-        """Return the id, status, topic, key, error and time of those rows that are still failed."""
-        columns = "id, status, topic, key, error, due_ms"
+    def failed_rows(self, ids: Sequence[str]) -> list[tuple[str, Failure, str, bytes | None, str, int, bytes | None]]:
+        """Return the id, status, topic, key, error, time and the value's start of those rows that are still failed."""
+        columns = f"id, status, topic, key, error, due_ms, substr(value, 1, {LISTED_VALUE_BYTES_MAX})"
         found = {
             row[0]: row
             for condition, parameters in _conditions(ids)

@@ -210,3 +210,9 @@ def test_the_example_charges_an_order_and_announces_it(tmp_path):
             finally:
                 worker.terminate()
         assert (worker.returncode, database.execute("SELECT * FROM charges").fetchall()) == (0, [(1, 250)])
+
+
+def test_the_command_logs_where_a_topic_begins_without_any_configuration(shop, start):
+    shop.send("a1 a2")
+    _, errors = start("work --inbox app:inbox --drain").communicate(timeout=60)
+    assert "begins at its earliest records, where 2 records wait" in errors

@@ -40,6 +40,7 @@ def test_failed_rows_are_summed_up_selected_retried_and_dropped(tmp_path, kraft_
     (tmp_path / "app.py").write_text(APPLICATION)
     engine = sa.create_engine(f"sqlite:///{tmp_path}/app.db", poolclass=sa.NullPool)
     outbox = Outbox(engine, client=kraft_client)
+    assert "with create_tables()" in kraft("status", code=1)
     outbox.create_tables()
     late = f"{kraft_topic}-late"
     with engine.begin() as tx:
@@ -51,6 +52,7 @@ def test_failed_rows_are_summed_up_selected_retried_and_dropped(tmp_path, kraft_
     assert "Failed: 4." in kraft("status")
     summary = json.loads(kraft("failed", "--summary", "--format", "json"))
     assert [(row["count"], row["status"]) for row in summary] == [(3, "refused"), (1, "in_doubt")]
+    assert json.loads(kraft("failed", "--key", "bob", "--format", "json"))[0]["value"] == "bob"
     assert "These are the first 1." in kraft("failed", "--limit", "1")
     assert "would drop 2 failed rows" in kraft("drop", "--key", "carol", "--since", "-1h", "--dry-run")
     assert "reason is empty" in kraft("drop", "--reason", "", "-y", code=2)
