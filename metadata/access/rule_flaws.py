@@ -33,6 +33,8 @@ _SUBJECT: Final = re.compile(r"[\w.]+=(\\.|[^,\\])*(,\s*[\w.]+=(\\.|[^,\\])*)*")
 """The subject of a certificate, such as `CN=alice,O=Shop`, in which a comma separates no names."""
 _SPACE_IN_SUBJECT: Final = re.compile(r"(?<!\\),\s+")
 _TOPIC: Final = re.compile(r"[a-zA-Z0-9._-]+")
+_SUBJECT_OF_A_TOPIC: Final = re.compile(r"(?P<topic>[a-zA-Z0-9._-]+)-[a-zA-Z_][\w.]*")
+"""The rule of `schemas/subjects.py`, which this package may not import."""
 _PATTERN_OR_LIST: Final = re.compile(r"[*?,;|^\\()\[\]{}]|^\s|[\s$]$")
 _ANY_ADDRESS: Final = frozenset({"any", "all", "0.0.0.0/0", "::/0", "*.*.*.*"})
 
@@ -200,6 +202,9 @@ def _pattern_flaw(pattern: ResourcePattern) -> Flaw | None:
     is_only_dots = name in (".", "..") and not is_prefix
     if _PATTERN_OR_LIST.search(name) or not name.isprintable() or len(name) > _SUBJECT_CHARACTERS_MAX or is_only_dots:
         return _topic_advice(name).after(f"no topic's name {'begins with' if is_prefix else 'is'} {_shown(name)}")
+    if not is_prefix and not _TOPIC.fullmatch(name) and (subject := _SUBJECT_OF_A_TOPIC.fullmatch(name)):
+        advice = _Advice(f"a subject of that name has the ACLs of the topic {_shown(subject['topic'])}")
+        return advice.after(f"no topic's name is {_shown(name)}")
     # The ACLs of topics also guard subjects, such as google/type/date.proto and com.shop.Order$Item.
     if not _TOPIC.fullmatch(name) or len(name) > _TOPIC_CHARACTERS_MAX:
         return _topic_advice(name).after(f"only a schema's subject can be called {_shown(name)}", is_legal=True)

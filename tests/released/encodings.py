@@ -43,7 +43,10 @@ from broker.calls.messages import BrokerCall
 from wire.schema import Message, fields_of
 
 RECORDED: Final = Path(__file__).with_suffix(".txt")
-PACKAGES: Final = ("api", "archive", "broker", "cli", "kraft", "logstore", "metadata", "runtime", "schemas", "wire")
+PACKAGES: Final = (
+    *("api", "archive", "broker", "cli", "kraft", "logstore", "metadata", "runtime", "schemas", "wire"),
+    "kraft_log.core.hosting",
+)
 NEVER_ENCODED: Final = (
     "api.http.access.login.Login",
     "api.http.reads.leader_reads.Batches",
@@ -92,7 +95,7 @@ class Encoding(NamedTuple):
 def product_types() -> Iterator[Any]:
     """Import all modules, and yield their Structs and the types that their decoders read."""
     project = Path(sys.modules["wire"].__path__[0]).parent
-    for path in sorted(path for package in PACKAGES for path in (project / package).rglob("*.py")):
+    for path in sorted(path for package in PACKAGES for path in (project / package.replace(".", "/")).rglob("*.py")):
         if path.stem == "__main__":
             continue
         module = ".".join(path.relative_to(project).with_suffix("").parts).removesuffix(".__init__")
@@ -102,7 +105,7 @@ def product_types() -> Iterator[Any]:
                 if isinstance(one, DECODERS):
                     yield one.type
     for struct in set(_subclasses(Struct)):
-        if struct.__module__.partition(".")[0] in PACKAGES and _path_of(struct) not in NEVER_ENCODED:
+        if struct.__module__.startswith(tuple(f"{package}." for package in PACKAGES)) and _path_of(struct) not in NEVER_ENCODED:
             yield struct
             for base in vars(struct).get("__orig_bases__", ()):
                 yield from get_args(base)  # the response to a call, or the result of a job

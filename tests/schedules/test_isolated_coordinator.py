@@ -25,7 +25,7 @@ async def test_deliveries_go_on_without_a_request_after_isolation_that_has_chang
     shard = await coordinator_with_a_schedule(site)
 
     def never_commit(last_offset, write):
-        shard._wait(_PendingWrite(last_offset + 1, write), 60_000)
+        shard._wait(_PendingWrite(last_offset + 1, write, shard._key), 60_000)
         asyncio.get_running_loop().call_soon(shard.replica.end_waits)
 
     shard._commit_in_order = never_commit  # the leader notices its isolation while the intent waits for its replicas

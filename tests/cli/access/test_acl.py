@@ -316,4 +316,6 @@ async def test_a_topic_whose_settings_are_hidden_is_not_described_as_having_none
     assert await kraft.says("topic", "list", "-q") == ["open", "secret"]
     refused = await kraft("topic", "describe")
     assert (refused.code != 0, "Topic: open" in refused.out, "secret" in refused.out) == (True, True, False)
-    assert refused == await kraft("topic", "describe", "open", "secret")
+    named = await kraft("topic", "describe", "open", "secret")
+    assert (refused.code, refused.out) == (named.code, named.out)
+    assert refused.err == f"This shows only what this user may see.\n{named.err}"

@@ -47,7 +47,7 @@ def test_a_command_that_only_prints_ends_with_its_reader(without_reader, cluster
     for number in range(40_000):
         cluster.add_record("a", 0, f"{number}")
     assert without_reader("consume", "a", "--from-beginning") == 0
-    assert sum("/records" in target for _, target in cluster.requests) == 1
+    assert sum("/records" in target for _, target in cluster.requests) <= 2, "of four pages, one is read ahead"
     assert capfd.readouterr().err == ""
 
 

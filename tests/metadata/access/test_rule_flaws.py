@@ -84,6 +84,7 @@ def test_a_deny_for_a_subject_that_no_topic_could_be_called_is_legal(subject):
 @example(deny(host="::ffff:10.0.0.1"))
 @example(deny(host="fe80::1%eth0"))
 @example(deny(".."))
+@example(deny("orders-Café"))
 @example(deny("*", pattern=PatternType.PREFIXED))
 def test_each_accepted_deny_denies_a_request(acl):
     if never_applies(acl_flaw(acl)):
