@@ -105,7 +105,10 @@ def product_types() -> Iterator[Any]:
                 if isinstance(one, DECODERS):
                     yield one.type
     for struct in set(_subclasses(Struct)):
-        if struct.__module__.startswith(tuple(f"{package}." for package in PACKAGES)) and _path_of(struct) not in NEVER_ENCODED:
+        if (
+            struct.__module__.startswith(tuple(f"{package}." for package in PACKAGES))
+            and _path_of(struct) not in NEVER_ENCODED
+        ):
             yield struct
             for base in vars(struct).get("__orig_bases__", ()):
                 yield from get_args(base)  # the response to a call, or the result of a job
