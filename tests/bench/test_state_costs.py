@@ -11,7 +11,6 @@ import pytest
 from scripts.bench.nodes import cluster
 from scripts.bench.sizing.costs import client_of
 from scripts.bench.sizing.new_names import TOPIC, gauge, kafka_rounds, new_groups, new_queues, new_transactional_ids
-from tests.waiting import wait_until
 from wire.messages import ApiKey
 from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
@@ -21,20 +20,14 @@ SETTINGS = ["node.memory.bytes=1GiB", "group.initial.rebalance.delay.ms=0", "off
 SHARE_BYTES = 2**30 / 4
 
 
-def between_samples(start, made):
-    """Let the first round of the lag's samples pass, so that the measurement lies in the pause after it.
-
-    The samples are not stored state, and have a bound of their own.
-    """
-
-    def has_samples():
-        with made.nodes[0].connect() as connection:
-            return b"kafka_consumergroup_lag{" in bytes(connection.get("/metrics").body)
-
-    rounds = start(made)
-    next(rounds)
-    wait_until(has_samples, "the first groups are sampled")
-    return rounds
+@pytest.fixture(autouse=True)
+def without_samples(tmp_path, monkeypatch):
+    """Keep the node from sampling lags. The samples are not stored state, and have a bound of their own."""
+    folder = tmp_path / "site"
+    folder.mkdir()
+    (folder / "sitecustomize.py").write_text("from broker.groups.lag import watch\nwatch.PAUSE_S_MIN += 3_600\n")
+    monkeypatch.setenv("PYTHONPATH", str(folder), prepend=":")
+    monkeypatch.setenv("KRAFT_COMPILED", "no")  # that import comes before a node can choose its compiled modules
 
 
 def classic_members(made):
@@ -79,13 +72,11 @@ def queues_with_gaps(made):
     ("partitions", "start", "rounds_count"),
     [
         pytest.param(1, partial(new_groups, partitions=1), 80, id="small groups"),
-        pytest.param(
-            50, partial(between_samples, partial(new_groups, partitions=50)), 16, id="offsets", marks=pytest.mark.ci
-        ),
+        pytest.param(50, partial(new_groups, partitions=50), 16, id="offsets", marks=pytest.mark.ci),
         pytest.param(2, partial(new_groups, partitions=2, metadata="x" * 4_000), 30, id="metadata"),
         pytest.param(1, classic_members, 40, id="classic members"),
         pytest.param(1, consumer_members, 30, id="members"),
-        pytest.param(50, partial(between_samples, consumer_members), 12, id="assignments"),
+        pytest.param(50, consumer_members, 12, id="assignments"),
         pytest.param(1, new_queues, 200, id="small queues"),
         pytest.param(50, new_queues, 24, id="wide queues"),
         pytest.param(1, queues_with_gaps, 40, id="unfinished jobs"),
