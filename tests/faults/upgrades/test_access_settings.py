@@ -88,11 +88,11 @@ def test_doctor_names_what_will_stop_working_before_a_node_is_restarted(
     with monkeypatch.context() as of_older:
         of_older.setenv("PYTHONPATH", unpack(RELEASE_OF_VERSION_14, tmp_path / "older"))
         cluster = form(1, *settings)
-    ended = subprocess.run([KRAFT, "-b", cluster.servers, "doctor"], capture_output=True, text=True, check=False)
+    ended = subprocess.run([KRAFT, "doctor", "-c", cluster[1].config_file], capture_output=True, text=True, check=False)
     said = " ".join(ended.stdout.split())
     assert (ended.returncode, said.count("does not start with this")) == (5, 3), said
     for text in (
-        "principal.builder.class is set",
+        "principal.builder.class=com.example.Principals",
         "expected.issuer is not set",
         "super.users has a name that matches nobody",
     ):
