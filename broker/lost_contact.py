@@ -103,7 +103,9 @@ class LostContact:
         period = int(max(0.0, overdue_ms - CONTROLLER_UNREACHABLE_MS) // GUESS_PERIOD_MS)
         if is_isolated and serves_readers:
             period, is_own_period = divmod(period, 2)
-            if is_own_period:
+            # After a slow election this node still leads, and librdkafka can hang if a leader changes back at once.
+            may_await_election = bool(self._node.quorum.connected_ids) and not self.is_controller_unreachable
+            if is_own_period or may_await_election:
                 return leader
         presumed = self.presumed_leader(image, topic, partition)
         replica_ids = topic.partitions[partition].replicas

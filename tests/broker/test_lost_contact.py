@@ -39,6 +39,10 @@ async def test_an_isolated_leader_names_its_likely_successor_first_and_then_itse
     assert named_by_broker_1(1, serves_readers=True) == [1, 3, 3, 1, 2, 1, 3, 1]
 
 
+async def test_an_isolated_leader_that_has_a_link_names_no_other_node_while_an_election_may_be_under_way():
+    assert named_by_broker_1(1, serves_readers=True, linked_ids={2}) == [1, 1, 3, 1, 2, 1, 3, 1]
+
+
 async def test_an_isolated_coordinator_never_names_itself():
     assert named_by_broker_1(1) == [1, 3, 3, 2, 3, 2, 3, 2]
 
