@@ -5,14 +5,27 @@ if no such step lies between them. `test_everything_checker.py` plants each defe
 """
 
 import sys
+from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
-from itertools import combinations
+from itertools import accumulate, combinations
 from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.faults.everything.evidence import QUEUE, STATE, Due, Evidence, Logs, Survey, key_of, load, texts_of
+from tests.faults.everything.evidence import (
+    QUEUE,
+    STATE,
+    Delivery,
+    Due,
+    Evidence,
+    Logs,
+    Survey,
+    Watermark,
+    key_of,
+    load,
+    texts_of,
+)
 from tests.faults.harness.checkers.checker import Violation
 from tests.faults.harness.checkers.history import Outcome
 from tests.faults.harness.clients.queue_workers import check_jobs
@@ -219,15 +232,23 @@ def _isolation(facts: _Facts) -> Iterator[Violation]:
 
 def _watermarks(facts: _Facts) -> Iterator[Violation]:
     """S2, S31: no reader gets a record before the high watermark has passed it, from a leader or from a follower."""
-    early = {
-        Sighting(got.partition, got.offset, got.text, 0, 0)
-        for mark in facts.evidence.watermarks
-        for got in facts.evidence.deliveries
-        if got.partition == mark.partition
-        and got.offset >= mark.offset
-        and got.at_s < mark.at_s
-        and facts.is_calm(facts.sent_s.get(got.text, -inf), mark.at_s)
+    marks = defaultdict[str, list[Watermark]](list)
+    for mark in sorted(facts.evidence.watermarks, key=lambda mark: mark.at_s):
+        marks[mark.partition].append(mark)
+    lowest_offsets = {
+        partition: list(accumulate((mark.offset for mark in reversed(own)), min))[::-1]
+        for partition, own in marks.items()
     }
+
+    def is_early(got: Delivery) -> bool:
+        own = marks[got.partition]
+        later = bisect_right(own, got.at_s, key=lambda mark: mark.at_s)
+        if later == len(own) or got.offset < lowest_offsets[got.partition][later]:
+            return False
+        sent_s = facts.sent_s.get(got.text, -inf)
+        return any(got.offset >= mark.offset and facts.is_calm(sent_s, mark.at_s) for mark in own[later:])
+
+    early = {Sighting(got.partition, got.offset, got.text, 0, 0) for got in filter(is_early, facts.evidence.deliveries)}
     yield from _report("read-beyond-high-watermark", "read before they were committed", early)
 
 
