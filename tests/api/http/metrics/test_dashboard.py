@@ -4,9 +4,12 @@ import asyncio
 from pathlib import Path
 
 import pytest
+import sqlalchemy
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
 from broker.groups.lag import watch
+from kraft_log import Client
+from kraft_log.inbox import Inbox
 from tests.api.http.harness.prometheus import Dashboard, Prometheus
 from tests.api.http.harness.queues import HttpQueue
 from tests.api.http.harness.real_groups import group_cluster
@@ -28,6 +31,18 @@ async def work(bootstrap):
             await consumer.commit()
 
 
+def run_inbox(servers, database):
+    engine = sqlalchemy.create_engine(f"sqlite:///{database}")
+    with Client(servers) as kraft:
+        kraft.create_topic("payments")
+        kraft.send("payments", "1")
+        inbox = Inbox(engine, "accounts", client=kraft)
+        inbox.on("payments", int)(lambda _transaction, _amount: None)
+        inbox.create_tables()
+        inbox.drain()
+    engine.dispose()
+
+
 @pytest.mark.long
 async def test_every_panel_shows_data_and_alerts_fire_when_a_node_is_gone(tmp_path, monkeypatch):
     skip_without("prometheus")
@@ -37,6 +52,7 @@ async def test_every_panel_shows_data_and_alerts_fire_when_a_node_is_gone(tmp_pa
         queue = await HttpQueue(api).create("job", replicas=3)
         await queue.acknowledge("accept", await queue.acquire(timeout=30_000))
         targets = {f"127.0.0.1:{one.http.port}": {} for one in api.cluster.nodes}
+        await asyncio.to_thread(run_inbox, ",".join(targets), tmp_path / "accounts.db")
         working = asyncio.create_task(work(api.cluster.bootstrap))
         async with Prometheus(tmp_path, targets, rules=[RULES]) as prometheus:
             await until_all_have_data(prometheus)
