@@ -1,5 +1,6 @@
 """Nodes with more idempotent producers than they can remember: refusals, health, metrics and reassignments (S13)."""
 
+import asyncio
 import time
 
 import pytest
@@ -87,10 +88,11 @@ async def test_a_log_with_a_million_old_producers_is_reassigned_without_a_refusa
             await until(lambda: replica.log.durable_end_offset == replica.log.log_end_offset)
         for producer_id in range(recent_count - 1):
             replica.append_now(batch(producer_id), acks=1)
+            await asyncio.sleep(0)  # the nodes share this loop, and one that misses its heartbeats gets no replica
         await write(replica, recent_count - 1)
 
         move = PartitionReassignment(name="t", partition=0, replicas=(new.broker_id,))
-        await old.admin(ReassignPartitionsRequest(assignments=(move,)), timeout_s=30)
+        assert (await old.admin(ReassignPartitionsRequest(assignments=(move,)), timeout_s=30)).refusals == ()
         await until(lambda: new.image.topic("t").partitions[0].replicas == (new.broker_id,), timeout_s=600)
         await until(lambda: new.replica(topic.topic_id, 0).is_leader)
 
