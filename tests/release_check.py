@@ -13,6 +13,7 @@ import time
 from collections import Counter
 from pathlib import Path
 
+from kraft_bundle import compiled_modules
 from tests import results
 from tests.suites import NAMED_SUITES
 
@@ -41,7 +42,8 @@ def main() -> int:
         save(state)
     due = [] if options.status else left_of(chosen, state)
     try:
-        if due and subprocess.run(["scripts/build"], check=False).returncode:
+        is_built = compiled_modules.usable(str(Path.cwd())) == "compiled"
+        if due and not is_built and subprocess.run(["scripts/build"], check=False).returncode:
             return 1
         for name in due:
             run(name, state)

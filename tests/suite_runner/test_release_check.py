@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from kraft_bundle.compiled_modules import FOLDER, LIST_FILE, digest, python_version
 from tests import release_check
 
 SCRIPT = """#!/bin/sh
@@ -53,3 +54,13 @@ def test_a_failed_suite_is_resumed_and_the_other_steps_are_not_repeated(check):
 def test_a_step_that_is_forgotten_begins_anew(check):
     assert check("faults")[0] == 0
     assert check("--again", "faults")[1] == ["scripts/build", "scripts/test --strict --suite faults"]
+
+
+def test_nodes_are_compiled_again_only_after_a_change_of_their_sources(check, tmp_path):
+    (source := tmp_path / "node.py").write_text("old")
+    (tmp_path / FOLDER).mkdir(parents=True)
+    built = {"python": python_version(), "sources": [source.name], "digest": digest(str(tmp_path), [source.name])}
+    (tmp_path / FOLDER / LIST_FILE).write_text(json.dumps(built))
+    assert check("check")[1] == ["scripts/check"]
+    source.write_text("new")
+    assert check("--again", "check")[1] == ["scripts/build", "scripts/check"]
