@@ -232,7 +232,7 @@ def _celery(nodes, topic, record):
 
 def _produce(nodes, topic, records):
     lines = "\n".join(json.dumps(document_of(record)) for record in records).encode()
-    code, said = nodes.kraft("produce", topic, "--input", "ndjson", stdin=lines)
+    code, said = nodes.kraft("produce", topic, "--input", "ndjson", "--schema-ids", "keep", stdin=lines)
     if code == 0:
         return [WRITTEN] * len(records)
     written_count = int(found[1]) if (found := re.search(r"(\d+) records? acknowledged", said)) else 0
