@@ -1,5 +1,6 @@
 """A job's reference shows its state and cancels it, wherever the job is (Q2). Waiting retries stop no other job."""
 
+import asyncio
 import datetime as dt
 import json
 import time
@@ -10,6 +11,7 @@ import pytest_asyncio
 from broker.groups.share import cancels
 from broker.replication.replica import ACKS_ALL
 from broker.schedules import changes
+from broker.schedules.deliveries import Deliveries
 from broker.schedules.records import Holder
 from broker.shares import limits
 from broker.shares.admin import job_actions, queue_health
@@ -99,6 +101,26 @@ async def test_the_reference_of_a_scheduled_job_works_before_and_after_its_time(
     assert trim.status == 200, trim
     written = [written_ref(queue.name, partition, offset, value) for value in (b"dies", b"other")]
     assert await states(queue, [due[0], *written]) == ["dead", "dead", "gone"]
+
+
+async def test_a_job_that_a_worker_has_is_not_shown_as_scheduled_while_its_delivery_ends(nodes, monkeypatch):
+    settle, times_of = Deliveries._settle, changes._times_of
+    is_asked = asyncio.Event()
+
+    async def settle_after_the_question(*arguments):
+        await is_asked.wait()
+        await settle(*arguments)
+
+    def note_the_question(*arguments):
+        is_asked.set()
+        return times_of(*arguments)
+
+    queue, _ = await declared(nodes)
+    monkeypatch.setattr(Deliveries, "_settle", settle_after_the_question)
+    ref = await schedule(queue, "due", delay_s=0)
+    assert values(await queue.acquire(**WAIT)) == ["due"]
+    monkeypatch.setattr(changes, "_times_of", note_the_question)
+    assert await states(queue, [ref]) == ["running"]
 
 
 async def test_a_reference_follows_a_scheduled_job_that_an_operator_runs_early(nodes):
