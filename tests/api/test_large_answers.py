@@ -100,7 +100,7 @@ async def test_an_http_read_of_many_partitions_takes_steps_and_counts_its_bytes_
         return Batches(bytes(wanted.max_bytes), 0, 1, 1, 0, 1, None, 1, committed_only=True)
 
     monkeypatch.setattr(many_partitions, "_fetch", fetch)
-    positions = {index: Position(None, index, 0) for index in range(8)}
+    positions = {index: Position(None, index, "earliest") for index in range(8)}
     limits, left = ReadLimits(8 * MIB, MAX_INT32, READ_COMMITTED), RecordsLeft(MAX_INT32)
     task = asyncio.ensure_future(read_available(context, positions, limits, left, lists_all=True))
     assert max(await growth_by_iteration(lambda: len(held), task.done)) == 1

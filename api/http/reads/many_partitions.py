@@ -3,11 +3,13 @@
 Each read begins with another partition, so that a busy partition does not use up the limits every time. A partition
 that can't be read has its error in place of its batches, and does not delay the others. Neither does a large batch:
 a read waits for its turn only if it has found nothing else.
+
+Most partitions of a large topic have no new record. Those that this node leads get no fetch, and are only watched.
 """
 
 import asyncio
 import itertools
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -15,11 +17,19 @@ from api.http.forwarding.leading import Target
 from api.http.protocol.errors import ApiError
 from api.http.protocol.in_flight import RequestBytes, request_bytes
 from api.http.reads.isolation import Isolation
-from api.http.reads.leader_reads import Batches, FetchQuery, RecordsLeft, fetch_batches, fetch_in_turn
+from api.http.reads.leader_reads import (
+    Batches,
+    FetchQuery,
+    RecordsLeft,
+    batches_at_end,
+    fetch_batches,
+    fetch_in_turn,
+    idle_replica,
+)
 from api.http.reads.tails import TAILS, Tail
 from api.http.routing.context import Context
 from broker.configuration.memory_budgets import shrunk
-from broker.steps import PARTITION_BYTES_MAX, STEP_BYTES, Pace, first_results, gather
+from broker.steps import PARTITION_BYTES_MAX, STEP_BYTES, Pace, first_results, gather, keep
 from metadata.image import Topic
 
 AT_ONCE: Final = 8
@@ -98,7 +108,14 @@ async def read_available(
             held.set_answer_unchecked(held.answer_bytes + min(len(result.data), PARTITION_BYTES_MAX))
         return result
 
-    order = list(positions)
+    order: list[Key] = []
+    pace = Pace()
+    for key, at in positions.items():
+        await pace.pause_if_due()
+        if (replica := idle_replica(context, at.topic, at.partition, at.offset)) is None:
+            order.append(key)
+        else:
+            results[key] = batches_at_end(context, replica, limits.isolation)
     first = next(_rotations) % max(len(order), 1)
     order = order[first:] + order[:first]
     try:
@@ -129,32 +146,72 @@ async def wait_for_any(
     Each fetch counts the timeout from its own start, so that thousands of them do not end in the same loop iteration.
     Beyond `OWN_WAITS_MAX`, the read shares its waits with others, and does not wait for `min_bytes`.
     """
-    request_bytes().set_answer_unchecked(0)
-    wanted = max(1, limits.max_bytes // len(positions)), min_bytes, timeout_ms, limits.isolation, limits.max_records
-    interruptions: list[Coroutine[Any, Any, Any]] = [] if until is None else [_wait_until_set(until)]
-    if context.own_waits_count and context.own_waits_count + len(positions) > shrunk(
-        OWN_WAITS_MAX, context.node.config
-    ):
-        changed, *_ = await first_results([_wait_at_tails(context, positions, limits, timeout_ms), *interruptions])
-        some = {key: positions[key] for key in changed or ()}
-        return await read_available(context, some, limits, RecordsLeft(limits.max_records), lists_all=False)
-    fetches = (_fetch(context, at, FetchQuery(at.offset, None, *wanted), None) for at in positions.values())
-    context.own_waits_count += len(positions)
+    now_s = asyncio.get_running_loop().time
+    until_s = now_s() + timeout_ms / 1000
+    waits_max = shrunk(OWN_WAITS_MAX, context.node.config)
+    is_sharing = context.own_waits_count > 0 and context.own_waits_count + len(positions) > waits_max
+    own_count = 0 if is_sharing else len(positions)
+
+    def needs_fetch(key: Key) -> bool:
+        at = positions[key]
+        return min_bytes > 1 or idle_replica(context, at.topic, at.partition, at.offset) is None
+
+    def ends_wait(result: Batches | ApiError) -> bool:
+        # After a marker, the partition gets a fetch in the next round. A shared wait would end again at once.
+        return isinstance(result, ApiError) or bool(result.data) or (is_sharing and result.has_moved)
+
+    context.own_waits_count += own_count
     try:
-        results = await first_results(itertools.chain(interruptions, fetches))
+        while True:
+            fetched_keys = [] if is_sharing else await keep(needs_fetch, positions)
+            changed, finished = await _wait(
+                context, positions, fetched_keys, limits, min_bytes=min_bytes, timeout_ms=timeout_ms, until=until
+            )
+            if finished or not changed:
+                break
+            some = {key: positions[key] for key in changed}
+            found = await read_available(context, some, limits, RecordsLeft(limits.max_records), lists_all=False)
+            timeout_ms = int((until_s - now_s()) * 1000) + 1
+            if timeout_ms <= 0 or any(map(ends_wait, found.values())):
+                return found
     finally:
-        context.own_waits_count -= len(positions)
-    del results[: len(interruptions)]
-    finished = {key: result for key, result in zip(positions, results, strict=True) if result is not None}
+        context.own_waits_count -= own_count
     return await _with_large_batch(context, positions, limits, finished)
 
 
-async def _wait_at_tails(
-    context: Context, positions: Mapping[Key, Position], limits: ReadLimits, timeout_ms: int
-) -> list[Key]:
-    """Return the partitions that have got a record or an error. All readers at the same offset share one wait."""
+async def _wait(
+    context: Context,
+    positions: Mapping[Key, Position],
+    fetched_keys: Sequence[Key],
+    limits: ReadLimits,
+    *,
+    min_bytes: int,
+    timeout_ms: int,
+    until: asyncio.Event | None,
+) -> tuple[list[Key], dict[Key, Batches | ApiError]]:
+    """Fetch some partitions and watch the others. Return those that have changed, and the finished fetches."""
+    request_bytes().set_answer_unchecked(0)
+    watched = dict(positions)
+    own = [watched.pop(key) for key in fetched_keys]
+    changed: list[Key] = []
+    others: list[Coroutine[Any, Any, Any]] = [] if until is None else [_wait_until_set(until)]
+    if watched:
+        others.append(_watch(context, watched, changed, limits, timeout_ms))
+    wanted = max(1, limits.max_bytes // len(positions)), min_bytes, timeout_ms, limits.isolation, limits.max_records
+    fetches = (_fetch(context, at, FetchQuery(at.offset, None, *wanted), None) for at in own)
+    results = (await first_results(itertools.chain(others, fetches)))[len(others) :]
+    return list(changed), {key: result for key, result in zip(fetched_keys, results, strict=True) if result is not None}
+
+
+async def _watch(
+    context: Context, positions: Mapping[Key, Position], changed: list[Key], limits: ReadLimits, timeout_ms: int
+) -> None:
+    """Wait until a partition may have got a record or an error, and add it to `changed`.
+
+    All readers at the same offset of a partition that is not idle on this node share one wait.
+    """
     tails = context.app[TAILS]
-    changed = list[Key]()
+    purgatory = context.node.purgatory
     has_changed = asyncio.Event()
     pace = Pace()
 
@@ -162,22 +219,27 @@ async def _wait_at_tails(
         changed.append(key)
         has_changed.set()
 
-    watched: list[tuple[Tail, Callable[[], None]]] = []
+    shared: list[tuple[Tail, Callable[[], None]]] = []
+    idle: list[tuple[object, Callable[[], None]]] = []
     timer = asyncio.get_running_loop().call_later(timeout_ms / 1000, has_changed.set)
     try:
         for key, at in positions.items():
             assert isinstance(at.offset, int), "a read has found the offset before it waits"
-            watched.append(
-                (Tail(at.topic.topic_id, at.partition, at.offset, limits.isolation), partial(on_change, key))
-            )
-            tails.watch(at.topic, *watched[-1])
+            callback = partial(on_change, key)
+            if (replica := idle_replica(context, at.topic, at.partition, at.offset)) is None:
+                shared.append((Tail(at.topic.topic_id, at.partition, at.offset, limits.isolation), callback))
+                tails.watch(at.topic, *shared[-1])
+            else:
+                idle.append((replica.high_watermark_key, callback))
+                purgatory.watch(*idle[-1])
             await pace.pause_if_due()
         await context.poll(has_changed.wait())
     finally:
         timer.cancel()
-        for tail, callback in watched:
-            tails.unwatch(tail, callback)
-    return changed
+        for tail, watcher in shared:
+            tails.unwatch(tail, watcher)
+        for watermark_key, watcher in idle:
+            purgatory.unwatch(watermark_key, watcher)
 
 
 async def _with_large_batch(
