@@ -215,7 +215,7 @@ def compacted_partitions(old: OldNode, scale: int) -> Steps:
 
 def pending_schedules(old: OldNode, scale: int) -> Steps:
     count = 20_000 * scale
-    old.create("later")
+    old.create("later", remote_storage_enable="true")  # only a cluster with a tiered topic has checkpoints
     old.client.schedule_many("later", (ScheduledMessage(os.urandom(100), delay_s=86_400) for _ in range(count)))
     yield None
     yield Work(f"the first checkpoint with {count:,} schedules", WHOLE, old.client.api.create_checkpoint)
