@@ -256,12 +256,16 @@ def _fetch_plainly(
 
     In the usual case this node leads, the page cache has records at the offset, and every offset has a visible record.
     """
+    node = context.node
     offset = wanted.offset
     if not isinstance(offset, int) or wanted.timestamp_ms is not None or not wanted.max_bytes or wanted.min_bytes > 1:
         return None
-    if (leader := _this_node_as_leader(context, topic, partition)) is None:
+    image = node.image
+    current = image.topics.get(topic.topic_id)
+    leader = None if current is None else image.leader_of(current, partition)
+    if leader is None or leader.broker_id != node.broker_id:
         return None
-    replica = context.node.replica(topic.topic_id, partition)
+    replica = node.replica(topic.topic_id, partition)
     log = replica.log
     if not log.log_start_offset <= offset < log.high_watermark or log.producers.has_transactions or log.may_have_holes:
         return None
@@ -271,32 +275,6 @@ def _fetch_plainly(
     )
     must_wait = fetched.loading is not None or fetched.slice.withheld_bytes
     return None if must_wait else _as_batches(replica, fetched, offset, wanted, leader)
-
-
-def _this_node_as_leader(context: Context, topic: Topic, partition: int) -> Broker | None:
-    image = context.node.image
-    current = image.topics.get(topic.topic_id)
-    leader = None if current is None else image.leader_of(current, partition)
-    return leader if leader is not None and leader.broker_id == context.node.broker_id else None
-
-
-def idle_replica(context: Context, topic: Topic, partition: int, offset: int | str | None) -> Replica | None:
-    """Return this node's replica if it leads and `is_idle_at` the offset."""
-    if not isinstance(offset, int) or _this_node_as_leader(context, topic, partition) is None:
-        return None
-    try:
-        replica = context.node.replica(topic.topic_id, partition)
-    except RefusedError:
-        return None  # a fetch retries or reports this
-    return replica if replica.is_idle_at(offset) else None
-
-
-def batches_at_end(context: Context, replica: Replica, isolation: Isolation) -> Batches:
-    """Return what a fetch gets from an `idle_replica`."""
-    end = replica.high_watermark
-    leader = context.node.image.brokers[context.node.broker_id]
-    wanted = FetchQuery(end, None, 0, 1, 0, isolation)
-    return _as_batches(replica, replica.fetch_now(end, max_bytes=0), end, wanted, leader)
 
 
 async def _fetch_in_time(

@@ -2,41 +2,35 @@
 
 Each read begins with another partition, so that a busy partition does not use up the limits every time. A partition
 that can't be read has its error in place of its batches, and does not delay the others. Neither does a large batch:
-a read waits for its turn only if it has found nothing else.
-
-Most partitions of a large topic have no new record. Those that this node leads get no fetch, and are only watched.
+a read waits for its turn only if it has found nothing else. Idle partitions get no fetch (`idle_partitions.py`).
 """
 
 import asyncio
 import itertools
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Mapping
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
+from uuid import UUID
 
 from api.http.forwarding.leading import Target
 from api.http.protocol.errors import ApiError
 from api.http.protocol.in_flight import RequestBytes, request_bytes
-from api.http.reads.isolation import Isolation
-from api.http.reads.leader_reads import (
-    Batches,
-    FetchQuery,
-    RecordsLeft,
-    batches_at_end,
-    fetch_batches,
-    fetch_in_turn,
-    idle_replica,
-)
+from api.http.reads.idle_partitions import IdleLog, ask_leader
+from api.http.reads.isolation import READ_COMMITTED, Isolation
+from api.http.reads.leader_reads import Batches, FetchQuery, RecordsLeft, fetch_batches, fetch_in_turn
 from api.http.reads.tails import TAILS, Tail
 from api.http.routing.context import Context
 from broker.configuration.memory_budgets import shrunk
-from broker.steps import PARTITION_BYTES_MAX, STEP_BYTES, Pace, first_results, gather, keep
-from metadata.image import Topic
+from broker.steps import PARTITION_BYTES_MAX, STEP_BYTES, Pace, first_results, gather
+from metadata.image import Broker, Topic
 
 AT_ONCE: Final = 8
 """How many partitions are fetched at the same time.
 
 Each fetch may exceed its share of the bytes by one batch, so this bounds the memory that a read takes beyond its limit.
 """
+FEW_REMOTE: Final = 4
+"""Up to so many partitions of another leader are fetched without asking which are idle, to save a round trip."""
 OWN_WAITS_MAX: Final = 20_000
 """For how many partitions the long polls of a node with 2 GiB wait with fetches of their own.
 
@@ -64,6 +58,18 @@ class ReadLimits(NamedTuple):
     isolation: Isolation
 
 
+class _Led(NamedTuple, Generic[Key]):
+    """Partitions of one topic that have the same leader, with their offsets and their keys in the read."""
+
+    leader: Broker
+    topic_id: UUID
+    offsets: dict[int, int]
+    keys: dict[int, Key]
+
+    async def find_idle(self, context: Context, timeout_ms: int = 0) -> dict[int, IdleLog] | None:
+        return await ask_leader(context, self.leader, self.topic_id, self.offsets, timeout_ms)
+
+
 async def read_available(
     context: Context,
     positions: Mapping[Key, Position],
@@ -82,10 +88,10 @@ async def read_available(
     A large read takes several iterations of the loop. Its bytes count as bytes in flight meanwhile, and the caller
     counts them from then on.
     """
-    results: dict[Key, Batches | ApiError] = {}
+    request_bytes().set_answer_unchecked(0)
+    results = await _read_idle(context, positions, limits.isolation)
     left_bytes = limits.max_bytes
     held = RequestBytes(context.in_flight)
-    request_bytes().set_answer_unchecked(0)
 
     async def fetch(key: Key, share_bytes: int, index: int) -> Batches | ApiError | None:
         nonlocal left_bytes
@@ -108,14 +114,7 @@ async def read_available(
             held.set_answer_unchecked(held.answer_bytes + min(len(result.data), PARTITION_BYTES_MAX))
         return result
 
-    order: list[Key] = []
-    pace = Pace()
-    for key, at in positions.items():
-        await pace.pause_if_due()
-        if (replica := idle_replica(context, at.topic, at.partition, at.offset)) is None:
-            order.append(key)
-        else:
-            results[key] = batches_at_end(context, replica, limits.isolation)
+    order = [key for key in positions if key not in results]
     first = next(_rotations) % max(len(order), 1)
     order = order[first:] + order[:first]
     try:
@@ -132,6 +131,41 @@ async def read_available(
     return await _with_large_batch(context, positions, limits, results)
 
 
+async def _read_idle(
+    context: Context, positions: Mapping[Key, Position], isolation: Isolation
+) -> dict[Key, Batches | ApiError]:
+    """Return what a fetch would get for each partition that is idle."""
+    groups = await _by_leader(context, positions)
+    results: dict[Key, Batches | ApiError] = {}
+    for led, idle in zip(groups, await gather(led.find_idle(context) for led in groups), strict=True):
+        for partition, (start, stable) in (idle or {}).items():
+            end = led.offsets[partition]
+            results[led.keys[partition]] = Batches(
+                b"", end, end, end, start, end, led.leader, stable, isolation == READ_COMMITTED
+            )
+    return results
+
+
+async def _by_leader(context: Context, positions: Mapping[Key, Position]) -> list[_Led[Key]]:
+    """Group the partitions for which it pays to ask whether they are idle."""
+    groups: dict[tuple[int, UUID], _Led[Key]] = {}
+    pace = Pace()
+    for key, (topic, partition, offset, _) in positions.items():
+        await pace.pause_if_due()
+        if not isinstance(offset, int):
+            continue
+        image = context.node.image
+        current = image.topics.get(topic.topic_id)
+        if current is not None and (leader := image.leader_of(current, partition)) is not None:
+            if (led := groups.get((leader.broker_id, topic.topic_id))) is None:
+                led = groups[leader.broker_id, topic.topic_id] = _Led(leader, topic.topic_id, {}, {})
+            led.offsets[partition] = offset
+            led.keys[partition] = key
+    return [
+        led for led in groups.values() if led.leader.broker_id == context.node.broker_id or len(led.keys) > FEW_REMOTE
+    ]
+
+
 async def wait_for_any(
     context: Context,
     positions: Mapping[Key, Position],
@@ -146,72 +180,82 @@ async def wait_for_any(
     Each fetch counts the timeout from its own start, so that thousands of them do not end in the same loop iteration.
     Beyond `OWN_WAITS_MAX`, the read shares its waits with others, and does not wait for `min_bytes`.
     """
-    now_s = asyncio.get_running_loop().time
-    until_s = now_s() + timeout_ms / 1000
-    waits_max = shrunk(OWN_WAITS_MAX, context.node.config)
-    is_sharing = context.own_waits_count > 0 and context.own_waits_count + len(positions) > waits_max
-    own_count = 0 if is_sharing else len(positions)
-
-    def needs_fetch(key: Key) -> bool:
-        at = positions[key]
-        return min_bytes > 1 or idle_replica(context, at.topic, at.partition, at.offset) is None
-
-    def ends_wait(result: Batches | ApiError) -> bool:
-        # After a marker, the partition gets a fetch in the next round. A shared wait would end again at once.
-        return isinstance(result, ApiError) or bool(result.data) or (is_sharing and result.has_moved)
-
-    context.own_waits_count += own_count
+    request_bytes().set_answer_unchecked(0)
+    if context.own_waits_count and context.own_waits_count + len(positions) > shrunk(
+        OWN_WAITS_MAX, context.node.config
+    ):
+        waits = [_wait_at_tails(context, positions, limits, timeout_ms), *_interruptions(until)]
+        changed, *_ = await first_results(waits)
+        return await _read_changed(context, positions, changed or [], limits)
+    context.own_waits_count += len(positions)
     try:
-        while True:
-            fetched_keys = [] if is_sharing else await keep(needs_fetch, positions)
-            changed, finished = await _wait(
-                context, positions, fetched_keys, limits, min_bytes=min_bytes, timeout_ms=timeout_ms, until=until
-            )
-            if finished or not changed:
-                break
-            some = {key: positions[key] for key in changed}
-            found = await read_available(context, some, limits, RecordsLeft(limits.max_records), lists_all=False)
-            timeout_ms = int((until_s - now_s()) * 1000) + 1
-            if timeout_ms <= 0 or any(map(ends_wait, found.values())):
-                return found
+        wanted = FetchQuery(
+            None, None, max(1, limits.max_bytes // len(positions)), min_bytes, timeout_ms, limits.isolation,
+            limits.max_records,
+        )  # fmt: skip
+        return await _wait_alone(context, positions, limits, wanted, until)
     finally:
-        context.own_waits_count -= own_count
-    return await _with_large_batch(context, positions, limits, finished)
+        context.own_waits_count -= len(positions)
 
 
-async def _wait(
+async def _wait_alone(
     context: Context,
     positions: Mapping[Key, Position],
-    fetched_keys: Sequence[Key],
     limits: ReadLimits,
-    *,
-    min_bytes: int,
-    timeout_ms: int,
+    wanted: FetchQuery,
     until: asyncio.Event | None,
-) -> tuple[list[Key], dict[Key, Batches | ApiError]]:
-    """Fetch some partitions and watch the others. Return those that have changed, and the finished fetches."""
-    request_bytes().set_answer_unchecked(0)
-    watched = dict(positions)
-    own = [watched.pop(key) for key in fetched_keys]
-    changed: list[Key] = []
-    others: list[Coroutine[Any, Any, Any]] = [] if until is None else [_wait_until_set(until)]
-    if watched:
-        others.append(_watch(context, watched, changed, limits, timeout_ms))
-    wanted = max(1, limits.max_bytes // len(positions)), min_bytes, timeout_ms, limits.isolation, limits.max_records
-    fetches = (_fetch(context, at, FetchQuery(at.offset, None, *wanted), None) for at in own)
-    results = (await first_results(itertools.chain(others, fetches)))[len(others) :]
-    return list(changed), {key: result for key, result in zip(fetched_keys, results, strict=True) if result is not None}
+) -> dict[Key, Batches | ApiError]:
+    """Have the leaders watch the idle partitions, and let each other partition wait in the fetch that is `wanted`."""
+    now_s = asyncio.get_running_loop().time
+    until_s = now_s() + wanted.timeout_ms / 1000
+    groups = await _by_leader(context, positions) if wanted.min_bytes <= 1 else []
+    while True:
+        watched = {key for led in groups for key in led.keys.values()}
+        keys = [key for key in positions if key not in watched]
+        watches = (_find_changed(context, led, wanted.timeout_ms) for led in groups)
+        fetches = (_fetch(context, positions[key], wanted._replace(offset=positions[key].offset), None) for key in keys)
+        results = await first_results(itertools.chain(watches, fetches, _interruptions(until)))
+        changes = [change for change in results[: len(groups)] if change is not None]
+        fetched = zip(keys, results[len(groups) :], strict=False)
+        if finished := {key: result for key, result in fetched if result is not None}:
+            return await _with_large_batch(context, positions, limits, finished)
+        if not any(change.keys for change in changes):
+            return {}
+        changed = [key for change in changes if change.is_known for key in change.keys]
+        found = await _read_changed(context, positions, changed, limits)
+        wanted = wanted._replace(timeout_ms=int((until_s - now_s()) * 1000) + 1)
+        if wanted.timeout_ms <= 0 or any(isinstance(result, ApiError) or result.data for result in found.values()):
+            return found
+        # A marker, a trim or a new leader does not end the wait. Such a partition now gets a fetch.
+        watched.difference_update(key for change in changes for key in change.keys)
+        groups = await _by_leader(context, {key: at for key, at in positions.items() if key in watched})
 
 
-async def _watch(
-    context: Context, positions: Mapping[Key, Position], changed: list[Key], limits: ReadLimits, timeout_ms: int
-) -> None:
-    """Wait until a partition may have got a record or an error, and add it to `changed`.
+class _Change(NamedTuple, Generic[Key]):
+    """The partitions that are no longer idle, or all of a leader that has not responded."""
 
-    All readers at the same offset of a partition that is not idle on this node share one wait.
-    """
+    keys: list[Key]
+    is_known: bool
+
+
+async def _find_changed(context: Context, led: _Led[Key], timeout_ms: int) -> _Change[Key]:
+    idle = await led.find_idle(context, timeout_ms)
+    return _Change([key for partition, key in led.keys.items() if partition not in (idle or ())], idle is not None)
+
+
+async def _read_changed(
+    context: Context, positions: Mapping[Key, Position], changed: list[Key], limits: ReadLimits
+) -> dict[Key, Batches | ApiError]:
+    some = {key: positions[key] for key in changed}
+    return await read_available(context, some, limits, RecordsLeft(limits.max_records), lists_all=False)
+
+
+async def _wait_at_tails(
+    context: Context, positions: Mapping[Key, Position], limits: ReadLimits, timeout_ms: int
+) -> list[Key]:
+    """Return the partitions that have got a record or an error. All readers at the same offset share one wait."""
     tails = context.app[TAILS]
-    purgatory = context.node.purgatory
+    changed = list[Key]()
     has_changed = asyncio.Event()
     pace = Pace()
 
@@ -219,27 +263,22 @@ async def _watch(
         changed.append(key)
         has_changed.set()
 
-    shared: list[tuple[Tail, Callable[[], None]]] = []
-    idle: list[tuple[object, Callable[[], None]]] = []
+    watched: list[tuple[Tail, Callable[[], None]]] = []
     timer = asyncio.get_running_loop().call_later(timeout_ms / 1000, has_changed.set)
     try:
         for key, at in positions.items():
             assert isinstance(at.offset, int), "a read has found the offset before it waits"
-            callback = partial(on_change, key)
-            if (replica := idle_replica(context, at.topic, at.partition, at.offset)) is None:
-                shared.append((Tail(at.topic.topic_id, at.partition, at.offset, limits.isolation), callback))
-                tails.watch(at.topic, *shared[-1])
-            else:
-                idle.append((replica.high_watermark_key, callback))
-                purgatory.watch(*idle[-1])
+            watched.append(
+                (Tail(at.topic.topic_id, at.partition, at.offset, limits.isolation), partial(on_change, key))
+            )
+            tails.watch(at.topic, *watched[-1])
             await pace.pause_if_due()
         await context.poll(has_changed.wait())
     finally:
         timer.cancel()
-        for tail, watcher in shared:
-            tails.unwatch(tail, watcher)
-        for watermark_key, watcher in idle:
-            purgatory.unwatch(watermark_key, watcher)
+        for tail, callback in watched:
+            tails.unwatch(tail, callback)
+    return changed
 
 
 async def _with_large_batch(
@@ -263,8 +302,9 @@ async def _with_large_batch(
     return results
 
 
-async def _wait_until_set(event: asyncio.Event) -> None:
-    await event.wait()
+def _interruptions(until: asyncio.Event | None) -> Iterator[Coroutine[Any, Any, Any]]:
+    if until is not None:
+        yield until.wait()
 
 
 async def _fetch(

@@ -112,6 +112,10 @@ class SharedWaitsPoll(TopicPoll):
         self.site.world.processes[self.site.node_id].http._app[CONTEXT].own_waits_count += 10**9
 
 
+class WidePoll(OffsetsPoll):
+    """Its test has another node watch the partitions, as for a topic with many of them."""
+
+
 class SubscribedConsumer(Read):
     path = f"/consumers/{GROUP}/instances/i"
 

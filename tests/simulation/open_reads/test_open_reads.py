@@ -44,6 +44,7 @@ OUTCOMES: Final = {
     reads.TopicPoll: OF_TOPIC,
     reads.OffsetsPoll: OF_PARTITION,
     reads.SharedWaitsPoll: OF_TOPIC,
+    reads.WidePoll: OF_PARTITION,
     reads.SubscribedConsumer: {**OF_CONSUMER, Site.delete: NOTHING},
     reads.AssignedConsumer: {**OF_CONSUMER, Site.delete: NO_TOPIC, Site.add_partition: NOTHING},
     reads.JobRequest: {Site.delete: NO_TOPIC},
@@ -98,7 +99,9 @@ def expected_outcomes(kind: type[reads.Read], change: Callable, route: str) -> l
 
 @pytest.mark.sampled(8)
 @pytest.mark.parametrize(("kind", "change", "route"), CASES)
-def test_an_open_read_continues_or_ends_with_a_documented_error(kind, change, route):
+def test_an_open_read_continues_or_ends_with_a_documented_error(kind, change, route, monkeypatch):
+    if kind is reads.WidePoll:
+        monkeypatch.setattr("api.http.reads.many_partitions.FEW_REMOTE", 0)
     expected = expected_outcomes(kind, change, route)
     # A consumer's poll reports a missing topic only at its timeout.
     is_late = expected == [NOTHING] or (kind, change) == (reads.AssignedConsumer, Site.delete)

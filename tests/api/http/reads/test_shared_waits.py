@@ -25,8 +25,7 @@ async def test_long_polls_beyond_the_budget_share_one_wait_for_each_partition(tm
             await until(lambda: not (app[CONTEXT].own_waits_count or app[TAILS]._waits))
             polls = asyncio.gather(*(poll() for _ in range(5)))
             # One poll has waits of its own, and all five share the wait for added partitions.
-            # The partition that this node leads is idle, so it needs no wait.
-            await until(lambda: sorted(len(wait.watchers) for wait in app[TAILS]._waits.values()) == [4, 4, 5])
+            await until(lambda: sorted(len(wait.watchers) for wait in app[TAILS]._waits.values()) == [4, 4, 4, 5])
             return polls
 
         def values_in(response):
