@@ -244,13 +244,17 @@ class _Read:
     def _result_of(self, part: PartitionColumns) -> Result:
         if part.error_code is not None:
             return part.error()
-        position, loss_mark = self._cursors[part.partition_id]
+        cursor = self._cursors[part.partition_id]
+        position, loss_mark = cursor
+        is_at_end = part.next_offset >= part.last_stable_offset
+        if not part.records.values and part.next_offset == position.offset:  # most partitions of a large topic are idle
+            return Page((), cursor, (), is_at_end)
         if records := part.records.records(self._topic, part.partition_id):
             position = position.after(records[-1])
         end = Cursor(position._replace(offset=max(position.offset or 0, part.next_offset)), loss_mark)
         decodings = [part.records.decodings[index] for index in set(part.records.key_decodings) if index is not None]
         key_schema_ids = {used.schema_id or 0 for used in decodings if used.error is None}
-        return Page(records, end, key_schema_ids, part.next_offset >= part.last_stable_offset)
+        return Page(records, end, key_schema_ids, is_at_end)
 
     @staticmethod
     def _result_of_refusal(cursor: Cursor, error: Refused) -> Result:

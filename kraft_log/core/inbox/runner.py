@@ -471,10 +471,12 @@ class Runner:
         if isinstance(result, Page):
             if partition.is_at_first_records:
                 self._tombstones.check(partition.row.topic, number, partition.cursor.position, result)
+            is_first = not partition.has_read
             partition.take(result)
             vitals.note_milestone("worked")
             self._end_pause(partition, "read")
-            self._note_state(partition)
+            if is_first:  # a later page changes no state, and each read has a page for every idle partition
+                self._note_state(partition)
             return
         del ready[number]
         if isinstance(result, LostPosition):
