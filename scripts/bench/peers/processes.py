@@ -53,10 +53,6 @@ class Server:
                     spent_ns += int(clock.read_text(encoding="ascii").split()[0])
         return spent_ns / 1e9
 
-    def page_faults(self) -> int:
-        """How many pages the kernel has mapped for the processes so far, without reading them from a disk."""
-        return sum(int(_stat(pid)[7]) for pid in self.pids)
-
     def memory_bytes(self) -> int:
         pages = (Path(f"/proc/{pid}/statm").read_text(encoding="ascii").split()[1] for pid in self.pids)
         return sum(map(int, pages)) * PAGE_BYTES
