@@ -109,11 +109,11 @@ def truncation_by_watermark() -> Iterator[None]:
     """Before KIP-101: a new follower truncates everything above its high watermark."""
     follow = Fetchers.follow
 
-    def cut_and_follow(fetchers: Fetchers, replica: Replica, state: Partition, leader: Any) -> None:
+    def cut_and_follow(fetchers: Fetchers, replica: Replica, state: Partition, leader: Any, **options: Any) -> None:
         known = fetchers._followed.get(replica.key)
         if known is None or known.core.leader_epoch != state.leader_epoch:
             replica.truncate_to(min(replica.log.high_watermark, replica.log.log_end_offset))
-        follow(fetchers, replica, state, leader)
+        follow(fetchers, replica, state, leader, **options)
 
     with patch.object(Fetchers, "follow", cut_and_follow):
         yield
