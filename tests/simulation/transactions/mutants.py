@@ -63,10 +63,11 @@ def any_end_is_a_repeat() -> Iterator[None]:
 def timeout_forgotten_after_failover() -> Iterator[None]:
     start = TransactionCoordinator.start
 
-    def start_without_timeouts(core: TransactionCoordinator, now: Any) -> None:
-        start(core, now)
+    def start_without_timeouts(core: TransactionCoordinator, *arguments: Any) -> Any:
+        deadlines = start(core, *arguments)
         for name in core.transactions:
             core.effects.deadlines.clear((Timer.TIMEOUT, name))
+        return deadlines
 
     with patch.object(TransactionCoordinator, "start", start_without_timeouts):
         yield
