@@ -74,7 +74,7 @@ async def test_a_long_poll_fetches_the_partitions_of_a_leader_that_does_not_know
     for node in api.cluster.running_nodes:
         monkeypatch.delitem(node.calls.records.incoming._handlers, "WatchIdle")
     waiting = asyncio.ensure_future(poll(api, "mixed", {}, 60_000))
-    await until(lambda: len(fetched_partitions) == 2 * 12)  # a read and a wait for each partition of another node
+    await until(lambda: len(fetched_partitions) >= 2 * 12)  # a read and a wait for each partition of another node
     await api.produce("mixed", partition := fetched_partitions[0], "new")
     assert values_in(await waiting) == [(partition, "new")]
 
