@@ -34,6 +34,16 @@ async def reject_next(disks):
     await eventually(has_rejected)
 
 
+async def wait_for_letters(disks, count):
+    """Wait until the queue knows that it has written them. A handover before that may write a second copy."""
+
+    async def has_them():
+        queue = await disks.http("GET", "/share-groups/jobs")
+        return (queue["dead_count"], queue["dying_count"]) == (count, 0)
+
+    await eventually(has_them)
+
+
 async def create_queue(disks):
     """Create a queue with three waiting jobs and one dead letter."""
     await disks.create("jobs", 1, len(disks.nodes))
@@ -41,7 +51,7 @@ async def create_queue(disks):
     for _ in range(4):
         await disks.send("jobs")
     await reject_next(disks)
-    await until(lambda: disks.log("dlq.jobs").log_end_offset == 1)
+    await wait_for_letters(disks, 1)
 
 
 @pytest.mark.sampled(1)
@@ -52,11 +62,13 @@ async def test_l12_dead_letters_use_space_that_clients_may_not_use_in_their_topi
         await disks.leave_free(49)
         assert (await disks.send("dlq.jobs"))[0] == 507
         await reject_next(disks)
-        await until(lambda: all(disks.log("dlq.jobs", node_id).log_end_offset == 2 for node_id in disks.nodes))
+        await wait_for_letters(disks, 2)
+        end_offset = max(disks.log("dlq.jobs", node_id).log_end_offset for node_id in disks.nodes)
+        await until(lambda: all(disks.log("dlq.jobs", node_id).log_end_offset == end_offset for node_id in disks.nodes))
         await disks.leave_free(47)
         await reject_next(disks)
         await until(lambda: f"must leave {48 * MIB} of log.dir.reserved.bytes" in disks.health())
-        assert disks.log("dlq.jobs").log_end_offset == 2
+        assert disks.log("dlq.jobs").log_end_offset == end_offset
 
 
 async def test_l12_a_topic_that_has_used_up_its_share_takes_dead_letters_and_due_records(tmp_path, monkeypatch):
