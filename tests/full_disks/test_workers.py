@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import re
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -223,8 +224,9 @@ async def test_l12_kraft_work_starts_and_a_job_that_waits_until_its_time_limit_u
         stack.callback(kill, worker)
         await until(lambda: "is snoozed, and uses no delivery" in log.read_text())
         await disks.leave_free(100)
-        await until(lambda: "child" in ledger.read_text())
-        assert ledger.read_text().split() == ["parent:1", "parent:1", "child:1"]
+        await until(lambda: re.search("parent.*parent.*child", ledger.read_text(), re.DOTALL))
+        runs = ledger.read_text().split()  # the job of the cancelled call may have been stored too
+        assert (runs.count("parent:1"), set(runs)) == (2, {"parent:1", "child:1"})
         await until(lambda: "has now declared its periodic tasks" in log.read_text())
         assert [row["id"] for row in await disks.pending("jobs")] == ["task:child"]
 
