@@ -72,11 +72,13 @@ ACTIONS = {
     ],
 }
 """The arguments with which each action of a command runs."""
+DRY_IN_DATABASE = {"inbox retry", "inbox drop", "outbox retry", "outbox drop"}
+"""These send no request, so tests/cli/jobs checks their dry runs."""
 NOT_RUN = {
     *("up", "down", "purge", "init", "node", "node certificate", "doctor", "status", "open", "client-config"),
     *("log dirs", "log verify", "log dump", "log export", "user create", "user password", "schema register"),
     *("schema check", "produce", "consume", "work", "top", "group describe", "mirror", "mirror promote"),
-    *("inbox parked", "inbox retry", "inbox drop", "inbox resume"),
+    *("inbox parked", "inbox resume", "inbox reset", "outbox failed", *DRY_IN_DATABASE),
 }
 """The commands whose options are about files, processes or streams. tests/clients compares the shims with Kafka's."""
 UNSEEN = {
@@ -218,7 +220,7 @@ async def test_the_table_has_every_command_with_options():
         for name, command in commands.items()
         if not name.startswith("shims") and any(option.expose_value for option in own_options(command))
     }
-    assert dry - ACTIONS.keys() == set()
+    assert dry - ACTIONS.keys() == DRY_IN_DATABASE
     assert own - ACTIONS.keys() == NOT_RUN
 
 
@@ -236,7 +238,7 @@ async def test_each_option_changes_what_an_action_does_or_is_refused(trace, name
 @pytest.mark.parametrize("option", ["--dry-run", "--validate-only"])
 async def test_no_dry_run_sends_a_request_that_changes_anything(trace, option):
     for name, command in all_commands().items():
-        if option not in map(name_of, command.params):
+        if option not in map(name_of, command.params) or name in DRY_IN_DATABASE:
             continue
         for arguments in map(shlex.split, ACTIONS[name]):
             words = [*name.split(), *arguments, option]

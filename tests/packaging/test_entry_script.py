@@ -144,7 +144,7 @@ as 'a b' kafka-broker-api-versions.sh | grep -c 'Produce(0)'
 as 'a b' kafka-configs.sh --describe --entity-type users | grep -c bob
 KRAFT_PASSWORD='a b' kraft -q --user admin user delete bob >/dev/null
 as 'a b' kafka-configs.sh --alter --user admin \\
-    --add-config 'SCRAM-SHA-512=[password=new],SCRAM-SHA-256=[password=new]' >/dev/null
+    --add-config 'SCRAM-SHA-512=[password=new],SCRAM-SHA-256=[password=new]' 2>&1 | grep -c 'old password'
 kill $node; wait $node
 start
 as new kafka-configs.sh --describe --entity-type users | cut -d"'" -f2
@@ -158,5 +158,5 @@ def test_first_users_come_with_the_cluster_and_no_restart_revives_or_resets_them
     script = TWO_STARTS.format(prepare=prepare and f"{prepare} 2>/dev/null", module=MODULE)
     with container(tmp_path, LOGINS | environ, "bash", "-c", script) as running:
         printed, _ = running.process.communicate(timeout=120)
-    assert printed.splitlines() == ["1", "1", "admin", "refused"], (tmp_path / "home/log").read_text()
+    assert printed.splitlines() == ["1", "1", "1", "admin", "refused"], (tmp_path / "home/log").read_text()
     assert "builder" not in (tmp_path / "home/log").read_text()

@@ -69,7 +69,8 @@ def test_the_wheel_brings_two_top_level_names_and_all_files_also_from_the_source
     carried = set(contents(wheel))
     for package in (*PACKAGES, "docs"):
         for file in (checkout / package).rglob("*.*"):  # the console's files too
-            assert f"kraft_bundle/{file.relative_to(checkout)}" in carried
+            is_bytecode = file.suffix == ".pyc"  # the build imports some modules
+            assert (f"kraft_bundle/{file.relative_to(checkout)}" in carried) != is_bytecode, file
     run(sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", tmp_path / "sdist", cwd=checkout)
     (archive,) = (tmp_path / "sdist").glob("*.tar.gz")
     assert contents(build_wheel(archive, tmp_path / "from_archive")) == contents(wheel)
