@@ -55,7 +55,10 @@ async def test_s7_writes_are_refused_and_metadata_names_the_broker_that_leads_ne
     _, heir, _ = topic.partitions[0].replicas
     refused = produced(await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"b", acks=1)))
     assert (refused.error_code, refused.current_leader.leader_id) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)
-    assert await named(client, "t") == [(0, heir), (0, heir)]
+    assert await named(client, "t") == [(0, leader.node.broker_id)] * 2, "an election may be under way"
+    with monkeypatch.context() as later:
+        later.setattr(EndedSession, "overdue_ms", lambda *_: 2_000.0)
+        assert await named(client, "t") == [(0, heir), (0, heir)]
     assert values(fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id)))) == [b"a"], "reads go on"
     at_end = fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id, offset=1)))
     assert at_end.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER, "L6: the next leader may have more"
