@@ -21,6 +21,7 @@ NO_BUGS = {
     "OlderCopyError",
     "OSError",
     "OtherHistoryError",
+    "ProcessDeath",  # the simulator's way to kill a process
     "UnreadableStateError",
     "WrongVotersError",
 }

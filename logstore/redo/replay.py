@@ -115,11 +115,15 @@ class _Folder:
             blocks = sorted({edge - edge % BLOCK_BYTES for edge in edges if edge % BLOCK_BYTES})
             handle = self._storage.open_read_only(path)
             try:
-                if any(try_read(self._storage, handle, 1, block) is None for block in blocks):
+                if not all(self._can_read(handle, block) for block in blocks):
                     return False
             finally:
                 self._storage.close(handle)
         return True
+
+    def _can_read(self, handle: int, position: int) -> bool:
+        """Try twice, because one failure may pass, and must not keep durable records out of their log (S3)."""
+        return any(try_read(self._storage, handle, 1, position) is not None for _ in range(2))
 
     def add_patch(self, entry: Entry) -> bool:
         """Make a patch of an entry. Return False if it does not fit, because the bytes before it are lost."""

@@ -51,6 +51,13 @@ def test_intact_entries_that_are_not_replayed_are_kept(harm):
     assert kept(storage) == [ALL[1:]]
 
 
+def test_s3_one_failed_read_of_a_segment_keeps_no_entry_out_of_its_log():
+    storage = after_a_power_failure(1)
+    storage.fail("pread", errno.EIO, path=".log")
+    assert values(owner_with_ring(storage).open()) == ALL
+    assert kept(storage) == []
+
+
 def test_entries_below_the_start_are_not_kept():
     storage, owner, (log,) = using_the_ring(1)
     write_round(owner, [log], b"second")
