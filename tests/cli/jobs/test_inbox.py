@@ -116,7 +116,8 @@ def test_parked_records_are_listed_retried_and_dropped_from_a_shell(shop, kraft,
     assert "confirm with -y" in kraft(f"inbox drop app:{name} {broken['id']}", code=1)
     assert "1 id named a parked record that is gone" in kraft(f"inbox drop app:{name} -y {broken['id']} 0123", code=3)
     assert "AssertionError: it is bad" in kraft(f"inbox parked app:{name} --summary")
-    assert kraft(f"inbox retry app:{name} --reason BAD --since -1h --dry-run -q") == f"{failed['id']}\n"
+    for verb in "drop", "retry":
+        assert kraft(f"inbox {verb} app:{name} --reason BAD --since -1h --dry-run -q") == f"{failed['id']}\n"
     (tmp_path / "fixed").touch()
     assert kraft(f"inbox retry app:{name} --failed") == "Retrying 1 record.\n"
     kraft(f"work --inbox app:{name} --drain")

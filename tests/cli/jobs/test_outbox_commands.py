@@ -54,7 +54,8 @@ def test_failed_rows_are_summed_up_selected_retried_and_dropped(tmp_path, kraft_
     assert [(row["count"], row["status"]) for row in summary] == [(3, "refused"), (1, "in_doubt")]
     assert json.loads(kraft("failed", "--key", "bob", "--format", "json"))[0]["value"] == "bob"
     assert "These are the first 1." in kraft("failed", "--limit", "1")
-    assert "would drop 2 failed rows" in kraft("drop", "--key", "carol", "--since", "-1h", "--dry-run")
+    for verb in "retry", "drop":
+        assert f"would {verb} 2 failed rows" in kraft(verb, "--key", "carol", "--since", "-1h", "--dry-run")
     assert "reason is empty" in kraft("drop", "--reason", "", "-y", code=2)
     assert "Give ids, a filter" in kraft("drop", "-y", code=2)
     assert "1 of them may have been written already" in kraft("retry", "--all", code=1)
